@@ -5,10 +5,11 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
+from functools import cached_property
 
 from shoal.cli.embedded.rules import Delivery, ReceivedCommand
 from shoal.cli.exploring.commands import all_keys, pattern_of
-from shoal.cli.exploring.runs import Cause, Injection, Run, Step
+from shoal.cli.exploring.runs import Cause, Failure, Injection, Run, Step
 
 FLUSHES = ("FLUSHALL", "FLUSHDB")
 _DELETES = ("DEL", "UNLINK")
@@ -28,9 +29,16 @@ class Trial:
     rerun: Callable[[Injection], Run]
     """Makes a control run with another fault."""
 
+    @cached_property
+    def failure(self) -> Failure | None:
+        """Why the run has failed. After a retry, a task's error is not the reason: someone has handled it."""
+        if self.run.task_failure is not None and not was_retried(self):
+            return self.run.task_failure
+        return self.run.failure
+
     @property
     def cause(self) -> Cause | None:
-        return None if self.run.failure is None else self.run.failure.cause
+        return None if self.failure is None else self.failure.cause
 
 
 def was_retried(trial: Trial) -> bool:

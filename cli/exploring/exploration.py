@@ -189,7 +189,7 @@ class Exploration:
         """Write the report on one fault: the command, its sender, the effect and the remedy."""
         step = kind.blames(trial.run, trial.hit) or trial.hit
         site = step.site
-        failure = trial.run.failure
+        failure = trial.failure
         option = self._subject.repeat_option(trial.injection)
         rows = {
             kind.label: show(step.command),

@@ -85,7 +85,7 @@ def _judge_failure(trial: Trial, verdict: Verdict, remedy: str = "") -> Judgment
 
     A queue reclaims a pending message on a timer, which usually takes longer than any test waits.
     """
-    failure = trial.run.failure
+    failure = trial.failure
     assert failure is not None
     if failure.was_waiting and has_pending_message(trial):
         evidence = f"{failure.summary}, and the server has a message that was claimed but not acknowledged"

@@ -126,6 +126,8 @@ class Run:
     steps: Sequence[Step] = ()
     observation: Observation = field(default_factory=Observation)
     failure: Failure | None = None
+    task_failure: Failure | None = None
+    """In a failed run, the client's error if that has ended an asyncio task that nobody has awaited."""
     has_only_shared_subscribers: bool = False
     """Whether the subscribers at its start are all older than the test. Later tests may need those."""
 

@@ -6,7 +6,7 @@
 - async_clients.py, trio_bridge.py: redis-py's asyncio client under any event loop.
 - drop_in.py: the fixture names of pytest-redis and pytest-databases.
 - explore.py, cluster_check.py, sessions.py: the options of docs/guides/failures.md.
-- reruns.py, rerun_threads.py: running one test again, for the engine in `cli/exploring`.
+- reruns.py, rerun_threads.py, background_errors.py: running one test again, for `cli/exploring`.
 - call_sites.py, failures.py: the line that has sent a command, and the meaning of an exception.
 
 pytest loads plugin.py in every project that has Shoal installed, so that module imports the others only when

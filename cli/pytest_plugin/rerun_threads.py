@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import re
 import threading
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 
 import pytest
 
 from shoal.cli.embedded.errors import Error
 from shoal.cli.embedded.process import NodeProcess
+from shoal.cli.pytest_plugin.background_errors import BackgroundErrors
 
 _JOIN_SECONDS = 1.0
 
@@ -38,19 +39,20 @@ class RerunThreads:
         return [each for each in threads if not isinstance(each, threading.Timer)]
 
     @contextmanager
-    def tracking(self, on_error: Callable[[BaseException], None]) -> Iterator[None]:
+    def tracking(self, errors: BackgroundErrors) -> Iterator[None]:
         """Note the threads that start within the block, and report the exceptions that end any thread."""
         original_start = threading.Thread.start
         self._started = []
 
         def start(thread: threading.Thread) -> None:
             thread.daemon = True
+            errors.note_thread_start(thread)
             original_start(thread)
             self._started.append(thread)
 
         def excepthook(ending: threading.ExceptHookArgs) -> None:
             if ending.thread not in self._abandoned and ending.exc_value is not None:
-                on_error(ending.exc_value)
+                errors.note_thread_error(ending.thread, ending.exc_value)
 
         with pytest.MonkeyPatch.context() as patch:
             patch.setattr(threading.Thread, "start", start)

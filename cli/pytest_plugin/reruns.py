@@ -27,6 +27,7 @@ from shoal.cli.embedded.process import NodeProcess
 from shoal.cli.exploring.observation import observing, open_clients
 from shoal.cli.exploring.runs import Cause, Failure, Injection, Run, Step, hang_timeout
 from shoal.cli.exploring.saved_keys import SavedKeys
+from shoal.cli.pytest_plugin.background_errors import BackgroundErrors
 from shoal.cli.pytest_plugin.call_sites import Frames, Tracer
 from shoal.cli.pytest_plugin.failures import Hang, classify
 from shoal.cli.pytest_plugin.rerun_threads import RerunThreads, blocked_clients
@@ -53,7 +54,7 @@ class RepeatableTest:
         self._is_set_up = True
         self._has_failed_run = False
         self._usual_crash_sites: set[str] = set()
-        """The lines at which threads crash without a fault."""
+        """The lines at which threads or tasks crash without a fault."""
         self._tracer = tracer
         self._threads = threads
         self._shared_threads: list[threading.Thread] = []
@@ -167,10 +168,11 @@ class RepeatableTest:
         terminal = self.item.config.pluginmanager.get_plugin("terminalreporter")
         if terminal is not None and injection is not None:
             terminal.write("+", flush=True)
-        thread_failures: list[Failure] = []
+        errors = BackgroundErrors(self._frames)
         with (
             _time_limit(hang_timeout(self._first_seconds)),
-            self._threads.tracking(lambda error: thread_failures.append(classify(error, self._frames))),
+            self._threads.tracking(errors),
+            errors.watching_tasks(),
         ):
             if self._is_set_up:
                 self._tear_down()
@@ -179,24 +181,20 @@ class RepeatableTest:
             if self._set_up().passed:
                 with self.calling(injection):
                     report = self._phase("call")
-                crash = self._new_crash(thread_failures, injection)
+                crash = self._new_crash(errors.crashes(), injection)
                 run.failure = run.failure or crash or (_SKIPPED if report.skipped else None)
             if not stays_set_up:
                 self._tear_down()
             if run.failure is not None:
                 self._has_failed_run = True
-                # A test that misses the result of a thread has failed for that thread's reason.
-                run.failure = next(
-                    (each for each in thread_failures if each.cause is not Cause.CHECK), run.failure
-                )
+                errors.explain(run, self._usual_crash_sites)
                 self._threads.abandon(spared=self._blocked_at_start)
         if self.own_error is not None:
             raise RuntimeError(f"the run could not be observed: {self.own_error!r}")
         return run
 
-    def _new_crash(self, thread_failures: list[Failure], injection: Injection | None) -> Failure | None:
-        """Return a thread's crash that no clean run has had. It counts even if the test passes."""
-        crashes = [each for each in thread_failures if each.cause is Cause.CRASH]
+    def _new_crash(self, crashes: list[Failure], injection: Injection | None) -> Failure | None:
+        """Return a crash in the background that no clean run has had. It counts even if the test passes."""
         if injection is None:
             self._usual_crash_sites.update(each.location for each in crashes)
         return next((each for each in crashes if each.location not in self._usual_crash_sites), None)
