@@ -62,6 +62,12 @@ def seconds(text: str) -> float:
     return value
 
 
+def positive_seconds(text: str) -> float:
+    if not (value := seconds(text)):
+        raise argparse.ArgumentTypeError("it must be more than 0 seconds")
+    return value
+
+
 def slot_amount(text: str) -> int:
     """Parse a number of slots, at least one."""
     if "," in text or "-" in text[1:]:

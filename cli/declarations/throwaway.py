@@ -6,7 +6,15 @@ import time
 from argparse import REMAINDER, ArgumentParser, ArgumentTypeError, Namespace
 from typing import Any
 
-from shoal.cli.console.argument_values import SeedAction, natural, path_name, port_or_zero, positive, seconds
+from shoal.cli.console.argument_values import (
+    SeedAction,
+    natural,
+    path_name,
+    port_or_zero,
+    positive,
+    positive_seconds,
+    seconds,
+)
 from shoal.cli.console.output import Json, Printer
 from shoal.cli.declarations.command import Declaration, Subparsers, add_command
 from shoal.cli.declarations.shared_options import add_login_options
@@ -16,7 +24,8 @@ from shoal.support.systems import CAN_RUN_NODES, NEEDS_POSIX
 
 _OF_CLUSTERS = ("single_shard", "endpoint", "plain", "durable", "primaries", "replicas", "node_timeout")
 _OF_ALL_SERVERS = ("port", "tls", "password", "snapshot", "config", "env")
-_OF_CHECKS = ("explore", "faults", "max_faults", "inject", "check_cluster", "baseline", "accept")
+_OF_EXPLORING = ("explore", "faults", "max_faults", "hang_timeout")
+_OF_CHECKS = (*_OF_EXPLORING, "inject", "check_cluster", "baseline", "accept")
 _DONE = {"stop": "Stopped", "kill": "Killed", "pause": "Paused", "resume": "Resumed", "restart": "Restarted"}
 _FAULTS = (
     "error", "delay", "close", "lost-reply",
@@ -74,6 +83,7 @@ class Run(Declaration):
         add("--explore", action="store_true", help="run the command again for each write, and lose its reply")
         add("--faults", metavar="LIST", help="explore these kinds of fault, such as noscript,expire or all")
         add("--max-faults", type=positive, metavar="N", help="explore up to N of each kind (default 20)")
+        add("--hang-timeout", type=positive_seconds, metavar="SECONDS", help="stop a rerun after this time")
         add("--inject", metavar="ID", help="repeat one run from the report of --explore")
         add("--check-cluster", action="store_true", help="list the commands that a cluster would refuse")
         add("--baseline", type=path_name, metavar="FILE", help="accepted findings; any other fails the run")

@@ -31,7 +31,7 @@ _SUBSCRIBES = ("SUBSCRIBE", "PSUBSCRIBE", "SSUBSCRIBE")
 
 _SET_TTL_ATOMICALLY = "Write the key and its TTL in one command, transaction or script."
 _FIX_HANDLER = "The code that handles this error has a bug of its own."
-_CHECK_REDELIVERY = "Nothing is lost if the application reclaims it later. To check that, shorten its delay."
+_CHECK_REDELIVERY = "Check that the application reclaims it. Shorten its delay, or raise the hang timeout."
 
 
 class Judgment(NamedTuple):

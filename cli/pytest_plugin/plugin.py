@@ -57,6 +57,12 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         help="explore these kinds of fault: all, or some of lost-reply, close, noscript, expire,"
         " drop-subscribers, readonly and lost-write",
     )
+    group.addoption(
+        "--shoal-hang-timeout",
+        type=_seconds,
+        metavar="SECONDS",
+        help="stop a rerun after this time (default: 10 seconds plus ten times that of a clean run)",
+    )
     group.addoption("--shoal-repeat", metavar="ID", help="repeat one run from the report of --shoal-explore")
     group.addoption(
         "--shoal-check-cluster",
@@ -70,6 +76,12 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     )
     group.addoption("--shoal-accept", action="store_true", help="add the new findings to the baseline")
     parser.addini("shoal_config", "directives for every Shoal node, one per line", type="linelist")
+
+
+def _seconds(text: str) -> float:
+    from shoal.cli.console.argument_values import positive_seconds
+
+    return positive_seconds(text)
 
 
 @pytest.hookimpl(tryfirst=True)

@@ -50,6 +50,11 @@ class RepeatableTest:
         """An exception in the plugin's own work around a run, as from a mock. It ends exploring."""
         self._current = self.first
         self._first_seconds = 0.0
+        """The duration of the first run, which may have set up shared fixtures."""
+        self._first_rerun: Run | None = None
+        self._rerun_seconds = 0.0
+        """The duration of that clean rerun, which has only what each rerun repeats."""
+        self._hang_timeout: float | None = item.config.getoption("shoal_hang_timeout")
         self._first_teardown: pytest.TestReport | None = None
         self._is_set_up = True
         self._has_failed_run = False
@@ -137,6 +142,8 @@ class RepeatableTest:
         """Note the duration and the failure of a phase, or of a subtest."""
         if self._current is self.first:
             self._first_seconds += report.duration
+        elif self._current is self._first_rerun:
+            self._rerun_seconds += report.duration
         if report.failed and self._current.failure is None:
             error = call.excinfo.value if call.excinfo else AssertionError(report.longreprtext)
             self._current.failure = classify(error, self._frames)
@@ -168,9 +175,10 @@ class RepeatableTest:
         terminal = self.item.config.pluginmanager.get_plugin("terminalreporter")
         if terminal is not None and injection is not None:
             terminal.write("+", flush=True)
+        clean_seconds = self._first_seconds if self._first_rerun is None else self._rerun_seconds
         errors = BackgroundErrors(self._frames)
         with (
-            _time_limit(hang_timeout(self._first_seconds)),
+            _time_limit(self._hang_timeout or hang_timeout(clean_seconds)),
             self._threads.tracking(errors),
             errors.watching_tasks(),
         ):
@@ -178,6 +186,7 @@ class RepeatableTest:
                 self._tear_down()
             run = Run()
             self._current = run
+            self._first_rerun = self._first_rerun or run
             if self._set_up().passed:
                 with self.calling(injection):
                     report = self._phase("call")

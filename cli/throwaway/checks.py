@@ -38,6 +38,8 @@ class Checks:
             raise CliError(f"--inject takes NUMBER or KIND:NUMBER from a report, not {options.inject!r}")
         if options.accept and not options.baseline:
             raise CliError("--accept needs --baseline FILE")
+        if options.hang_timeout and not (self._explores or self._injection):
+            raise CliError("--hang-timeout needs --explore")
         if not (self._explores or options.check_cluster or self._injection):
             raise CliError("--baseline needs --explore or --check-cluster")
 
@@ -59,7 +61,8 @@ class Checks:
         if self._explores and status:
             _print(["Nothing was explored, because the command fails without a fault."])
         elif self._explores:
-            passes &= self._explore(_RepeatableCommand(command, hang_timeout(seconds)), first)
+            timeout = self._options.hang_timeout or hang_timeout(seconds)
+            passes &= self._explore(_RepeatableCommand(command, timeout), first)
         return status or int(not passes)
 
     def _check_cluster(self, run: Run) -> bool:
