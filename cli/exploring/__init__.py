@@ -8,6 +8,7 @@ The pytest plugin and `shoal run` share this engine. Each supplies a function th
 - runs.py, observation.py: the description of one run, and the nodes' part in it.
 - saved_keys.py: gives each run the same data.
 - commands.py, remedies.py: fingerprints and display of commands, and advice on retrying them.
+- identities.py, history.py: which faults count as the same, and what earlier tests have shown about them.
 - findings.py, baseline.py, summary.py: the results, the file of accepted ones, and the report.
 - cluster_check.py: the commands that a cluster would refuse.
 """

@@ -17,6 +17,7 @@ _CONDITIONS = frozenset({"NX", "XX", "GET", "INCR", "GT", "LT", "IFEQ", "IFNE", 
 _ID = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}|[0-9a-f]{6,}|(?=[a-z]*\d)[a-z\d]{16,}|\d+", re.I)
 _TOKEN = re.compile(r"(?<![\w+-])(?=[\w+-]*[A-Z])(?=[\w+-]*[a-z])[\w+-]{16,}")
 """A long word in mixed case, such as random bytes in Base64."""
+_END_OF_PREFIX = re.compile(r"(?<=[\w}])[:.|/]")
 
 
 def fingerprint(command: ReceivedCommand) -> tuple[object, ...]:
@@ -43,6 +44,11 @@ def pattern_of(key: str) -> str:
 
 def patterns_of(keys: Iterable[str]) -> tuple[str, ...]:
     return tuple(sorted(set(map(pattern_of, keys))))
+
+
+def key_prefixes(command: ReceivedCommand) -> tuple[str, ...]:
+    """Return the patterns of the first parts of its keys. The rest is often data, such as a user's name."""
+    return patterns_of(_END_OF_PREFIX.split(key, maxsplit=1)[0] for key in all_keys(command))
 
 
 def _script_of(command: ReceivedCommand) -> str:

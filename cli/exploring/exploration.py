@@ -7,15 +7,17 @@ from collections.abc import Sequence
 from itertools import zip_longest
 from typing import NamedTuple, Protocol
 
-from shoal.cli.exploring.baseline import Baseline, identity_of
-from shoal.cli.exploring.commands import fingerprint, show
+from shoal.cli.exploring.commands import fingerprint, key_prefixes, show
 from shoal.cli.exploring.evidence import FLUSHES, Trial
 from shoal.cli.exploring.findings import Outcome, Result, Skipped, Verdict
+from shoal.cli.exploring.history import History
+from shoal.cli.exploring.identities import Identity
 from shoal.cli.exploring.kinds import Judgment, Kind
 from shoal.cli.exploring.runs import LOST_REPLY, Cause, Injection, Run, Step
 
 DEFAULT_LIMIT = 20
 """How many faults of each kind a test gets."""
+_MAX_CALLERS_SHOWN = 4
 
 
 class Subject(Protocol):
@@ -45,15 +47,16 @@ def has_exposed_command(run: Run, kinds: Sequence[Kind]) -> bool:
 
 
 class Exploration:
-    def __init__(self, subject: Subject, clean: Run, baseline: Baseline, reported: set[str]) -> None:
-        """Start from a run without faults. `reported` collects the identities of all tests' findings."""
+    def __init__(self, subject: Subject, clean: Run, other: Run, history: History) -> None:
+        """Plan from a run without faults. `other` is a second one, which shows what is random."""
         self._subject = subject
         self._clean = clean
-        self._baseline = baseline
-        self._reported = reported
+        self._history = history
+        self._fixed_prefixes = _prefixes_in(clean) & _prefixes_in(other)
         self._is_repeatable = True
         self.result = Result(subject.name)
         self.check_clean(clean)
+        self.check_clean(other)
 
     def explore(self, kinds: Sequence[Kind], limit: int) -> None:
         """Try up to `limit` faults of each kind.
@@ -93,7 +96,7 @@ class Exploration:
         similar: Counter[object] = Counter()
         names: Counter[object] = Counter()
         for number, step in self._candidates(kind):
-            group = (step.signature, fingerprint(step.command))
+            group = (step.signature, step.site and step.site.callers, fingerprint(step.command))
             turn = similar[group]
             if turn == kind.max_similar:
                 self.result.skip(Skipped.SIMILAR)
@@ -130,19 +133,18 @@ class Exploration:
                 self.result.skip(Skipped.OWN)
         return candidates
 
-    def _identity(self, kind: Kind, step: Step) -> str:
-        """Name a fault by its kind and call site, as a line of the baseline does."""
-        return identity_of(kind.name, *kind.groups_by(kind.blames(self._clean, step) or step))
+    def _identity(self, kind: Kind, step: Step) -> Identity:
+        return kind.identifies(kind.name, kind.blames(self._clean, step) or step, self._fixed_prefixes)
 
-    def _skip_if_known(self, identity: str) -> bool:
+    def _skip_if_known(self, identity: Identity) -> bool:
         """Count a fault as skipped if its finding is accepted or already reported. Return whether it is."""
-        if identity in self._baseline:
+        if accepting_line := self._history.accepting_line(identity):
             self.result.skip(Skipped.ACCEPTED)
-        elif identity in self._reported:
+        elif self._history.is_reported(identity):
             self.result.skip(Skipped.REPORTED)
         else:
             return False
-        self.result.known.append(identity)
+        self.result.known.append(accepting_line or identity.line)
         return True
 
     # --- injecting ---------------------------------------------------------------------------------
@@ -156,11 +158,12 @@ class Exploration:
         judgment = _judge(kind, trial)
         outcome = self._describe(kind, trial, judgment)
         if judgment.verdict.is_finding:
-            if self._skip_if_known(outcome.identity):
+            identity = self._identity(kind, trial.target)
+            if self._skip_if_known(identity):
                 return
             second = self._inject(target) if self.check_clean(self._subject.run(None)) else None
             if second is not None and _judge(kind, second).verdict is judgment.verdict:
-                self._reported.add(outcome.identity)
+                self._history.note_finding(identity)
             else:
                 outcome.verdict = Verdict.UNSTABLE
                 outcome.report = f"This could not be confirmed:\n{outcome.report}"
@@ -191,10 +194,12 @@ class Exploration:
         site = step.site
         failure = trial.failure
         option = self._subject.repeat_option(trial.injection)
+        callers = [each for each in site.callers if each.text and each != site.caller] if site else []
         rows = {
             kind.label: show(step.command),
             "Sent by": site and (site.caller or site.sender),
             "Through": site and site.caller and site.sender,
+            "Called by": f"\n{'':<12}".join(map(str, callers[:_MAX_CALLERS_SHOWN])),
             "Then": judgment.evidence or (failure and failure.summary),
             "Raised by": failure and failure.location,
             "Remedy": judgment.remedy,
@@ -203,14 +208,20 @@ class Exploration:
         place = (
             f"{site.sender.path}:{site.sender.number}: {step.command.name}" if site else show(step.command)
         )
+        nearest = next((each for each in site.callers if each.text), None) if site else None
+        origin = f", called by {nearest.path}:{nearest.number}" if nearest else ""
         return Outcome(
             judgment.verdict,
             kind.name,
-            self._identity(kind, trial.target),
+            self._identity(kind, trial.target).line,
             crash_site=failure.location if failure and judgment.verdict is Verdict.CRASH else "",
-            headline=f"{place}: {judgment.verdict} after {kind.name} ({option})",
+            headline=f"{place}: {judgment.verdict} after {kind.name} ({option}){origin}",
             report="\n".join(f"{label + ':':<12}{text}" for label, text in rows.items() if text),
         )
+
+
+def _prefixes_in(run: Run) -> set[str]:
+    return {prefix for step in run.steps for prefix in key_prefixes(step.command)}
 
 
 def _judge(kind: Kind, trial: Trial) -> Judgment:

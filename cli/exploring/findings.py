@@ -54,14 +54,14 @@ class Outcome:
     verdict: str
     kind: str = ""
     identity: str = ""
-    """Names the kind, the command and the call site. It is the line that a baseline has for a finding."""
+    """The line that a baseline has for a finding."""
     headline: str = ""
     report: str = ""
     crash_site: str = ""
 
 
 def distinct(outcomes: Iterable[Outcome]) -> list[Outcome]:
-    """Keep one outcome for each call site, and one for all faults that crash the same line."""
+    """Keep one outcome for each identity, and one for all faults that crash the same line."""
     first: dict[str, Outcome] = {}
     for outcome in outcomes:
         first.setdefault(outcome.crash_site or outcome.identity, outcome)

@@ -6,14 +6,14 @@ names the evidence that it needs. `node/server/faults/kinds.py` injects the faul
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Container, Mapping
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from shoal.cli.embedded.faults import RESUBSCRIBE_MS
 from shoal.cli.embedded.rules import Delivery
 from shoal.cli.errors import CliError
-from shoal.cli.exploring.commands import SCRIPTS, action_of, all_keys, patterns_of, show_words
+from shoal.cli.exploring.commands import action_of, all_keys, show_words
 from shoal.cli.exploring.evidence import (
     Trial,
     has_pending_message,
@@ -22,6 +22,7 @@ from shoal.cli.exploring.evidence import (
     was_retried,
 )
 from shoal.cli.exploring.findings import Verdict
+from shoal.cli.exploring.identities import Identity, by_caller, by_package
 from shoal.cli.exploring.remedies import KEEP_UNTIL_DONE, remedy_for_retry
 from shoal.cli.exploring.runs import LOST_REPLY, Cause, Injection, Run, Step
 
@@ -41,13 +42,6 @@ class Judgment(NamedTuple):
     """What went wrong, if the test's failure does not say it."""
 
 
-def _command_and_site(step: Step) -> tuple[str, ...]:
-    command = step.command
-    if step.site is None:
-        return action_of(command), show_words(patterns_of(all_keys(command)))
-    return "script" if command.name in SCRIPTS else action_of(command), step.site.identity
-
-
 @dataclass(frozen=True)
 class Kind:
     name: str
@@ -58,7 +52,7 @@ class Kind:
     """Whether an exposed command of the clean run is worth a fault."""
     blames: Callable[[Run, Step], Step | None] = lambda run, step: step
     """Gives the command whose sender has to cope with a fault at this one, if that was recorded."""
-    groups_by: Callable[[Step], tuple[str, ...]] = _command_and_site
+    identifies: Callable[[str, Step, Container[str]], Identity] = by_caller
     max_similar: int | None = 2
     """How many commands with the same call site and fingerprint get the fault, in one test."""
     options: Mapping[str, object] = field(default_factory=dict)
@@ -243,11 +237,6 @@ def _judge_dropped_subscribers(trial: Trial) -> Judgment:
 # --- READONLY on an old connection -----------------------------------------------------------------
 
 
-def _package(step: Step) -> tuple[str, ...]:
-    """Group by the sender's top folder or file, because the fix belongs to its client and not to a line."""
-    return ("any write", step.site.sender.path.partition("/")[0] if step.site else "")
-
-
 def _judge_readonly(trial: Trial) -> Judgment:
     """Blame a client that keeps a connection after READONLY, as if to a demoted primary."""
     if trial.cause is Cause.CRASH:
@@ -300,7 +289,7 @@ KINDS = (
     ),
     Kind(
         "readonly", "READONLY", _judge_readonly, lambda run, step: step.command.name != "EXEC",
-        groups_by=_package, max_similar=1, is_in_all=False,
+        identifies=by_package, max_similar=1, is_in_all=False,
     ),
     Kind("lost-write", "Lost write", _judge_lost_write, _is_unconfirmed, max_similar=1, is_in_all=False),
 )  # fmt: skip

@@ -57,10 +57,12 @@ class CallSite(NamedTuple):
     caller: SourceLine | None
     """If that line is in an installed library, the project's line that called the library."""
     identity: str
-    """Findings with the same identity are reported once."""
+    """Names those two lines, and stays the same when they move."""
     is_test: bool
     """Whether the test function itself, or its helper in conftest.py, called the client."""
     is_in_test_file: bool
+    callers: tuple[SourceLine, ...] = ()
+    """The application's lines that led to the sender, from the inside out. Those of a library lack text."""
 
 
 @dataclass(frozen=True, eq=False)

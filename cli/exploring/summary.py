@@ -18,13 +18,14 @@ class Summary:
 
     @property
     def findings(self) -> list[Outcome]:
-        """The new findings, one for each call site."""
+        """The new findings, one for each identity."""
         return distinct(finding for result in self._results for finding in result.findings)
 
     @property
     def identities(self) -> set[str]:
-        """The lines that a baseline needs to accept the new findings."""
-        return {finding.identity for result in self._results for finding in result.findings}
+        """The lines that a baseline needs to accept the new findings, also where they were not repeated."""
+        new = {finding.identity for result in self._results for finding in result.findings}
+        return new.union(*(result.known for result in self._results))
 
     @property
     def is_empty(self) -> bool:

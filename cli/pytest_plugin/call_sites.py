@@ -76,7 +76,12 @@ class Frames:
         innermost = frames[0]
         sender = self.line(innermost, innermost.f_lineno)
         site = CallSite(
-            sender, None, sender.identity, self._is_test_or_helper(innermost), self.is_in_test_file(innermost)
+            sender,
+            caller=None,
+            identity=sender.identity,
+            is_test=self._is_test_or_helper(innermost),
+            is_in_test_file=self.is_in_test_file(innermost),
+            callers=self._callers(frames),
         )
         project = next((frame for frame in frames if not _is_installed(frame)), innermost)
         if project is innermost:
@@ -86,6 +91,25 @@ class Frames:
             return site._replace(caller=caller)
         # Accepting one use of a library must not hide the application's next one.
         return site._replace(caller=caller, identity=f"{caller.identity} > {sender.identity}")
+
+    def _callers(self, frames: Sequence[FrameType]) -> tuple[SourceLine, ...]:
+        """List the application's path to the first frame, so that it is the same in every test.
+
+        A library counts only by the names of its functions, which an upgrade rarely changes. One that calls
+        the project, such as a web framework, does not count.
+        """
+        sender, *outer = frames
+        is_part_of_test = self._is_test_or_helper if self.is_in_test_file(sender) else self.is_in_test_file
+        is_in_project = not _is_installed(sender)
+        lines = []
+        for frame in outer:
+            if not _is_installed(frame):
+                is_in_project = True
+                if not is_part_of_test(frame):
+                    lines.append(self.line(frame, frame.f_lineno))
+            elif not is_in_project:
+                lines.append(self.line(frame, frame.f_lineno)._replace(text=""))
+        return tuple(dict.fromkeys(lines))  # the depth of a recursion is data
 
 
 def is_user_code(frame: FrameType) -> bool:
@@ -160,8 +184,8 @@ class Tracer:
         self._log.truncate(0)
         origins: defaultdict[int, deque[tuple[CallSite, int]]] = defaultdict(deque)
         for line in lines:
-            checksums, call, (sender, caller, *rest) = loads(line)
-            site = CallSite(SourceLine(*sender), caller and SourceLine(*caller), *rest)
+            checksums, call, fields = loads(line)
+            site = _site_from_json(fields)
             for checksum in checksums:
                 origins[checksum].append((site, call))
         return origins
@@ -194,6 +218,15 @@ class Tracer:
             call = self._calls.setdefault(outermost, len(self._calls))
         with suppress(OSError, ValueError, TypeError, hiredis.ProtocolError):  # it must not fail a command
             self._log.write(dumps([_checksums(packed), call, site]).encode() + b"\n")
+
+
+def _site_from_json(fields: list[Any]) -> CallSite:
+    site = CallSite(*fields)
+    return site._replace(
+        sender=SourceLine(*site.sender),
+        caller=SourceLine(*site.caller) if site.caller else None,
+        callers=tuple(SourceLine(*each) for each in site.callers),
+    )
 
 
 def _stack_up_to_test(frames: Frames) -> list[FrameType]:

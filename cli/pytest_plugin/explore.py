@@ -11,6 +11,7 @@ import pytest
 from shoal.cli.exploring.commands import show
 from shoal.cli.exploring.exploration import DEFAULT_LIMIT, Exploration, has_exposed_command
 from shoal.cli.exploring.findings import Outcome, Result, Verdict, distinct
+from shoal.cli.exploring.history import History
 from shoal.cli.exploring.kinds import parse_injection
 from shoal.cli.exploring.observation import open_clients
 from shoal.cli.exploring.runs import LOST_REPLY, Injection, Run
@@ -28,8 +29,7 @@ class Explorer:
     def __init__(self, config: pytest.Config) -> None:
         self._config = config
         self._kinds = read_kinds(config)
-        self._baseline = read_baseline(config)
-        self._reported: set[str] = set()
+        self._history = History(read_baseline(config))
         self._threads = RerunThreads()
         open_clients()  # connects to the running nodes, before a test can forbid sockets
         self._tracer = Tracer(config.rootpath, numbers_calls=True)
@@ -152,11 +152,8 @@ class Explorer:
         result = Result(test.name)
         with test.rerunning():
             try:
-                exploration = Exploration(
-                    test, test.run(None, stays_set_up=True), self._baseline, self._reported
-                )
+                exploration = Exploration(test, test.run(None, stays_set_up=True), test.first, self._history)
                 result = exploration.result
-                exploration.check_clean(test.first)
                 exploration.explore(self._kinds, self._limit(item))
                 if not exploration.check_clean(test.finish()):
                     keys_after_call.restore()

@@ -15,6 +15,7 @@ from shoal.cli.exploring.baseline import Baseline
 from shoal.cli.exploring.cluster_check import ClusterReport, RefusalFinder
 from shoal.cli.exploring.commands import show
 from shoal.cli.exploring.exploration import DEFAULT_LIMIT, Exploration
+from shoal.cli.exploring.history import History
 from shoal.cli.exploring.kinds import parse_injection, parse_kinds
 from shoal.cli.exploring.runs import Cause, Failure, Injection, Observation, Run, Step, hang_timeout
 from shoal.cli.exploring.summary import Summary
@@ -74,9 +75,8 @@ class Checks:
 
     def _explore(self, subject: _RepeatableCommand, first: Run) -> bool:
         """Rerun the command once for each fault, and report. Return whether no new bug remains."""
-        exploration = Exploration(subject, first, self._baseline, set())
-        if first.steps:
-            exploration.check_clean(subject.run(None))
+        second = subject.run(None) if first.steps else first
+        exploration = Exploration(subject, first, second, History(self._baseline))
         exploration.explore(self._kinds, self._options.max_faults or DEFAULT_LIMIT)
         summary = Summary([exploration.result])
         _print(["", *(f"{finding.report}\n" for finding in summary.findings)])

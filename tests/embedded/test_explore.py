@@ -191,12 +191,61 @@ def test_a_baseline_survives_moved_lines_and_only_new_findings_fail(tmp_path: Pa
     assert "reached by 3 tests" in run_pytest(tmp_path, *options, "--shoal-accept")
     assert sorted((tmp_path / "accepted.txt").read_text().splitlines()[1:]) == [
         'cross-slot | MGET | app.py enqueue: redis.mget("a", job)',
-        'lost-reply | RPUSH | app.py enqueue: redis.rpush("jobs", job)',
+        'lost-reply | RPUSH | app.py enqueue: redis.rpush("jobs", job) | no caller | jobs',
     ]
     (tmp_path / "app.py").write_text(f"\n\n{QUEUE}")
     assert "Replies lost: 0. Tests: 3 (known finding: 3)." in run_pytest(tmp_path, *options)
     (tmp_path / "app.py").write_text(f"{QUEUE}    redis.exists('a', 'b')")
     assert re.search(r"(?s)line: app.py:5.*3 passed", run_pytest(tmp_path, *options, status=1))
+
+
+WRAPPED = """
+def send(redis, *words):
+    return redis.execute_command(*words)
+
+def count(redis, key):
+    return send(redis, "INCR", key)
+
+def bill(redis, key):
+    return send(redis, "INCR", key)
+
+def add(redis, amount):
+    return send(redis, "EVAL", f"return redis.call('INCRBY', KEYS[1], {amount})", 1, "sum")
+"""
+WRAPPED_TESTS = """
+import app
+
+def test_old(shoal_redis):
+    assert app.count(shoal_redis, "visits:ada") == app.add(shoal_redis, 1) == 1
+
+def test_new_user(shoal_redis):
+    assert app.count(shoal_redis, "visits:bob") == 1
+
+def test_new_caller(shoal_redis):
+    assert app.bill(shoal_redis, "visits:ada") == 1
+
+def test_new_key(shoal_redis):
+    assert app.count(shoal_redis, "cents:ada") == 1
+
+def test_new_script(shoal_redis):
+    assert app.add(shoal_redis, 2) == 2
+"""
+WRITTEN_BY_0_5 = """# Findings that Shoal does not report again. Delete a line to have it checked.
+lost-reply | INCR | app.py send: return redis.execute_command(*words)
+lost-reply | script | app.py send: return redis.execute_command(*words)
+"""
+
+
+def test_a_finding_behind_a_wrapper_hides_no_other_but_a_line_of_0_5_accepts_all(tmp_path: Path) -> None:
+    options = ("--shoal-explore", "--shoal-baseline=accepted.txt")
+    (tmp_path / "app.py").write_text(WRAPPED)
+    (tmp_path / "test_it.py").write_text(WRAPPED_TESTS)
+    assert "New findings: 2" in run_pytest(tmp_path, *options, "-ktest_old", "--shoal-accept")
+    output = run_pytest(tmp_path, *options, status=1)
+    assert re.findall(r"FAILED \S+::test_new_(\w+)", output) == ["caller", "key", "script"]
+    assert 'Called by:  app.py:9: return send(redis, "INCR", key)' in output
+    (tmp_path / "accepted.txt").write_text(WRITTEN_BY_0_5)
+    assert "Replies lost: 0. Tests: 5 (known finding: 5)." in run_pytest(tmp_path, *options)
 
 
 RERUN_PLUGIN = """
