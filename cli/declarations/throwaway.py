@@ -24,7 +24,7 @@ from shoal.support.systems import CAN_RUN_NODES, NEEDS_POSIX
 
 _OF_CLUSTERS = ("single_shard", "endpoint", "plain", "durable", "primaries", "replicas", "node_timeout")
 _OF_ALL_SERVERS = ("port", "tls", "password", "snapshot", "config", "env")
-_OF_EXPLORING = ("explore", "faults", "max_faults", "hang_timeout")
+_OF_EXPLORING = ("explore", "faults", "max_faults", "hang_timeout", "budget")
 _OF_CHECKS = (*_OF_EXPLORING, "inject", "check_cluster", "baseline", "accept")
 _DONE = {"stop": "Stopped", "kill": "Killed", "pause": "Paused", "resume": "Resumed", "restart": "Restarted"}
 _FAULTS = (
@@ -84,6 +84,7 @@ class Run(Declaration):
         add("--faults", metavar="LIST", help="explore these kinds of fault, such as noscript,expire or all")
         add("--max-faults", type=positive, metavar="N", help="explore up to N of each kind (default 20)")
         add("--hang-timeout", type=positive_seconds, metavar="SECONDS", help="stop a rerun after this time")
+        add("--budget", type=positive_seconds, metavar="SECONDS", help="start no fault after this time")
         add("--inject", metavar="ID", help="repeat one run from the report of --explore")
         add("--check-cluster", action="store_true", help="list the commands that a cluster would refuse")
         add("--baseline", type=path_name, metavar="FILE", help="accepted findings; any other fails the run")

@@ -9,11 +9,14 @@ from hashlib import sha1
 from shoal.cli.embedded.rules import ReceivedCommand
 
 SCRIPTS = frozenset({"EVAL", "EVALSHA", "FCALL", "EVAL_RO", "EVALSHA_RO", "FCALL_RO"})
+EXPIRES = ("EXPIRE", "PEXPIRE", "EXPIREAT", "PEXPIREAT")
 
 _MAX_WORDS = 7
 _MAX_WORD_LENGTH = 48
 _CONDITIONS = frozenset({"NX", "XX", "GET", "INCR", "GT", "LT", "IFEQ", "IFNE", "REPLACE", "*"})
 """Arguments that change what a second run does."""
+_REPEATABLE = frozenset({"SET", "SETEX", "PSETEX", "MSET", "HMSET", *EXPIRES})
+"""Without conditions, a second run of these has the same effect and the same reply."""
 _ID = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}|[0-9a-f]{6,}|(?=[a-z]*\d)[a-z\d]{16,}|\d+", re.I)
 _TOKEN = re.compile(r"(?<![\w+-])(?=[\w+-]*[A-Z])(?=[\w+-]*[a-z])[\w+-]{16,}")
 """A long word in mixed case, such as random bytes in Base64."""
@@ -30,6 +33,11 @@ def fingerprint(command: ReceivedCommand) -> tuple[object, ...]:
 def action_of(command: ReceivedCommand) -> str:
     """Return what a command does: its script, or its name with options such as NX."""
     return _script_of(command) or with_conditions(command)
+
+
+def is_repeatable(command: ReceivedCommand) -> bool:
+    """Whether nobody can tell if a command has run once or twice."""
+    return not command.writes or all(action_of(each) in _REPEATABLE for each in command.queued or [command])
 
 
 def all_keys(command: ReceivedCommand) -> list[str]:

@@ -44,7 +44,7 @@ class Trial:
 def was_retried(trial: Trial) -> bool:
     """Whether the client or the application has repeated something because of the fault."""
     hit = trial.hit
-    if _is_resent(trial):
+    if is_resent(trial):
         return True
     if _count(trial.run.steps)[hit.signature] > _count(trial.clean.steps)[hit.signature]:
         return True
@@ -66,7 +66,7 @@ def _repeats_any(trial: Trial, steps: Iterable[Step], without: Step | None = Non
     return any(step.signature in surplus for step in steps)
 
 
-def _is_resent(trial: Trial) -> bool:
+def is_resent(trial: Trial) -> bool:
     """Whether the very same command is a connection's next write, within the same call.
 
     If calls are unknown, a command that the clean run repeats too proves nothing: it may be the next test's.

@@ -2,22 +2,27 @@
 
 from __future__ import annotations
 
-from collections import Counter
-from collections.abc import Sequence
+from collections import Counter, defaultdict
+from collections.abc import Hashable, Sequence
 from itertools import zip_longest
 from typing import NamedTuple, Protocol
 
+from shoal.cli.embedded.clock import real_seconds
 from shoal.cli.exploring.commands import fingerprint, key_prefixes, show
 from shoal.cli.exploring.evidence import FLUSHES, Trial
 from shoal.cli.exploring.findings import Outcome, Result, Skipped, Verdict
-from shoal.cli.exploring.history import History
+from shoal.cli.exploring.history import History, situation_of
 from shoal.cli.exploring.identities import Identity
 from shoal.cli.exploring.kinds import Judgment, Kind
 from shoal.cli.exploring.runs import LOST_REPLY, Cause, Injection, Run, Step
 
 DEFAULT_LIMIT = 20
 """How many faults of each kind a test gets."""
+PROGRESS_SECONDS = 15.0
 _MAX_CALLERS_SHOWN = 4
+_MAX_EQUAL_VERDICTS = 3
+"""After this many in one loop of a test, only the loop's last command gets the fault too."""
+_INTERRUPTED = "Exploring was interrupted."
 
 
 class Subject(Protocol):
@@ -34,16 +39,15 @@ class Subject(Protocol):
     def limit_option(self, limit: int) -> str:
         """Return how the user sets this limit."""
 
+    def show_progress(self, text: str) -> None: ...
+
 
 class Target(NamedTuple):
     kind: Kind
     number: int
     step: Step
-
-
-def has_exposed_command(run: Run, kinds: Sequence[Kind]) -> bool:
-    """Whether exploring may find something to try. A flush is a test's own cleanup."""
-    return any(step.command.name not in FLUSHES for kind in kinds for step in run.exposed_to(kind.name))
+    loop: Hashable
+    """Equal for the commands that the same code sends in the same situation, and that look alike."""
 
 
 class Exploration:
@@ -54,21 +58,57 @@ class Exploration:
         self._history = history
         self._fixed_prefixes = _prefixes_in(clean) & _prefixes_in(other)
         self._is_repeatable = True
+        self._loop_verdicts: defaultdict[Hashable, list[Verdict]] = defaultdict(list)
+        self._unconfirmed: Outcome | None = None
+        """The finding that is being confirmed."""
+        self._progress_shown_at = real_seconds()
         self.result = Result(subject.name)
         self.check_clean(clean)
         self.check_clean(other)
 
-    def explore(self, kinds: Sequence[Kind], limit: int) -> None:
-        """Try up to `limit` faults of each kind.
+    def explore(self, kinds: Sequence[Kind], limit: int | None) -> None:
+        """Try up to `limit` faults of each kind. Without a limit, skip those that would teach nothing.
 
         Known findings count towards the limit. Otherwise accepting some would bring up others.
         """
         for kind in kinds:
-            for target in self._plan(kind, limit):
-                if not self._is_repeatable:
-                    self.result.skip(Skipped.UNSTABLE)
-                elif not self._skip_if_known(self._identity(kind, target.step)):
+            ranked = self._plan(kind)
+            chosen = sorted(ranked[: limit or DEFAULT_LIMIT], key=lambda target: target.number)
+            last_of_loop = {target.loop: target for target in chosen}
+            for position, target in enumerate(chosen, 1):
+                is_last = target is last_of_loop[target.loop]
+                if not self._skip_if_needless(target, prunes=limit is None, is_last_of_loop=is_last):
+                    self._show_progress(f"{kind.name} {position} of {len(chosen)}")
                     self._try(target)
+            untried = ranked[len(chosen) :]
+            if limit is None:
+                untried = [each for each in untried if not self._skip_if_settled(kind, each.step)]
+            if untried:
+                self._note_over_limit(kind, len(untried), len(ranked))
+
+    def skip_all_if_known(self, kinds: Sequence[Kind], limit: int | None) -> bool:
+        """Count all faults as skipped if none needs a run, and return whether that is so.
+
+        This spares a test even its clean reruns. It needs call sites, but not the limits of calls.
+        """
+        for kind in kinds:
+            for _, step in self._candidates(kind):
+                if not self._history.may_be_target(kind, self._clean, step):
+                    continue
+                if self._skip_if_known(self._identity(kind, step)):
+                    continue
+                if limit is None and self._skip_if_settled(kind, step):
+                    continue
+                if not self._history.is_over_budget:
+                    return False
+                self.result.skip(Skipped.OVER_BUDGET)
+        return True
+
+    def note_interruption(self) -> None:
+        text = _INTERRUPTED
+        if self._unconfirmed is not None:
+            text += f" This was not confirmed yet:\n{self._unconfirmed.report}"
+        self.result.outcomes.append(Outcome(Verdict.INCOMPLETE, report=text))
 
     def check_clean(self, run: Run) -> bool:
         """Note if another run without a fault fails, or has other writes. Returns whether it has passed."""
@@ -86,8 +126,8 @@ class Exploration:
 
     # --- planning ----------------------------------------------------------------------------------
 
-    def _plan(self, kind: Kind, limit: int) -> list[Target]:
-        """Choose the most varied targets, in the order of the test.
+    def _plan(self, kind: Kind) -> list[Target]:
+        """List the targets, with the most varied ones first.
 
         Each fingerprint has its turn before any has a second. So does each command name, so that many SETs
         cannot push an INCR past the limit.
@@ -100,19 +140,21 @@ class Exploration:
             turn = similar[group]
             if turn == kind.max_similar:
                 self.result.skip(Skipped.SIMILAR)
-            elif kind.is_target(self._clean, step):
-                ranked.append((turn, names[turn, step.command.name], number, step))
+                continue
+            is_target = kind.is_target(self._clean, step)
+            self._history.note_choice(kind, self._clean, step, is_target=is_target)
+            if is_target:
+                target = Target(kind, number, step, (group, situation_of(kind, self._clean, step)))
+                ranked.append(((turn, names[turn, step.command.name], number), target))
                 similar[group] += 1
                 names[turn, step.command.name] += 1
-        if len(ranked) > limit:
-            self.result.skip(Skipped.OVER_LIMIT, len(ranked) - limit)
-            option = self._subject.limit_option(len(ranked))
-            text = (
-                f"{kind.name}: skipped {len(ranked) - limit} of {len(ranked)} faults. For all, use {option}."
-            )
-            self.result.outcomes.append(Outcome(Verdict.INCOMPLETE, report=text))
-        chosen = [Target(kind, number, step) for _, _, number, step in sorted(ranked)[:limit]]
-        return sorted(chosen, key=lambda target: target.number)
+        return [target for _, target in sorted(ranked, key=lambda pair: pair[0])]
+
+    def _note_over_limit(self, kind: Kind, untried: int, total: int) -> None:
+        self.result.skip(Skipped.OVER_LIMIT, untried)
+        option = self._subject.limit_option(total)
+        text = f"{kind.name}: skipped {untried} of {total} faults. For all, use {option}."
+        self.result.outcomes.append(Outcome(Verdict.INCOMPLETE, report=text))
 
     def _candidates(self, kind: Kind) -> list[tuple[int, Step]]:
         """Number the exposed commands, and leave out those with which a test only arranges its data.
@@ -147,7 +189,43 @@ class Exploration:
         self.result.known.append(accepting_line or identity.line)
         return True
 
+    def _skip_if_settled(self, kind: Kind, step: Step) -> bool:
+        """Count a fault as skipped if earlier ones have settled its verdict. Return whether they have."""
+        verdict = self._history.settled_verdict(kind, self._clean, step)
+        if verdict is None:
+            return False
+        self.result.skip(Skipped.SETTLED)
+        if verdict not in self.result.settled:
+            self.result.settled.append(verdict)
+        return True
+
+    def _skip_if_needless(self, target: Target, *, prunes: bool, is_last_of_loop: bool) -> bool:
+        """Count a planned fault as skipped if there is any reason. Return whether there is."""
+        if not self._is_repeatable:
+            self.result.skip(Skipped.UNSTABLE)
+            return True
+        if self._skip_if_known(self._identity(target.kind, target.step)):
+            return True
+        if prunes and self._skip_if_settled(target.kind, target.step):
+            return True
+        verdicts = self._loop_verdicts[target.loop]
+        is_monotonous = len(verdicts) >= _MAX_EQUAL_VERDICTS and len(set(verdicts)) == 1
+        if prunes and target.step.site and is_monotonous and not is_last_of_loop:
+            self.result.skip(Skipped.SIMILAR)
+            return True
+        if self._history.is_over_budget:
+            self.result.skip(Skipped.OVER_BUDGET)
+            return True
+        return False
+
     # --- injecting ---------------------------------------------------------------------------------
+
+    def _show_progress(self, position: str) -> None:
+        if real_seconds() - self._progress_shown_at >= PROGRESS_SECONDS:
+            self._progress_shown_at = real_seconds()
+            self._subject.show_progress(
+                f"{self._subject.name}: {position}, findings: {len(self.result.findings)}"
+            )
 
     def _try(self, target: Target) -> None:
         """Inject one fault. A finding counts only if a clean run then passes, and the fault has it again."""
@@ -156,12 +234,16 @@ class Exploration:
         if trial is None:
             return
         judgment = _judge(kind, trial)
+        self._history.note_trial(kind, trial, judgment.verdict)
+        self._loop_verdicts[target.loop].append(judgment.verdict)
         outcome = self._describe(kind, trial, judgment)
         if judgment.verdict.is_finding:
             identity = self._identity(kind, trial.target)
             if self._skip_if_known(identity):
                 return
+            self._unconfirmed = outcome
             second = self._inject(target) if self.check_clean(self._subject.run(None)) else None
+            self._unconfirmed = None
             if second is not None and _judge(kind, second).verdict is judgment.verdict:
                 self._history.note_finding(identity)
             else:
@@ -230,4 +312,6 @@ def _judge(kind: Kind, trial: Trial) -> Judgment:
 
 def _is_same_command(planned: Step, hit: Step) -> bool:
     """Compare steps of two runs. Keys are no help, because they may be random in any way."""
-    return planned.signature == hit.signature if hit.site else planned.signature[0] == hit.signature[0]
+    if hit.site is None:
+        return planned.signature[0] == hit.signature[0]
+    return planned.signature == hit.signature and (planned.site and planned.site.callers) == hit.site.callers

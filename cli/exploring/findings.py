@@ -43,7 +43,9 @@ class Skipped(StrEnum):
     REPORTED = "already reported"
     OWN = "sent by the test itself"
     SIMILAR = "like one that was tried"
+    SETTLED = "with a known verdict"
     OVER_LIMIT = "over the limit"
+    OVER_BUDGET = "over the time budget"
     UNSTABLE = "in a test that cannot be repeated"
 
 
@@ -78,6 +80,8 @@ class Result:
     """The number of faults for each reason of `Skipped`."""
     known: list[str] = field(default_factory=list)
     """The identities of the earlier findings that this test reaches too."""
+    settled: list[str] = field(default_factory=list)
+    """The verdicts of the faults that were skipped because earlier ones had settled them."""
 
     @property
     def findings(self) -> list[Outcome]:
@@ -85,7 +89,9 @@ class Result:
 
     @property
     def verdict(self) -> Verdict:
-        verdicts = {each.verdict for each in self.outcomes}
+        verdicts = {each.verdict for each in self.outcomes}.union(self.settled)
+        if Skipped.OVER_BUDGET in self.skipped:
+            verdicts.add(Verdict.INCOMPLETE)
         if self.known:
             verdicts.add(Verdict.KNOWN)
         return next((each for each in Verdict if each in verdicts), Verdict.NOTHING_TO_TRY)

@@ -13,10 +13,11 @@ from typing import NamedTuple
 from shoal.cli.embedded.faults import RESUBSCRIBE_MS
 from shoal.cli.embedded.rules import Delivery
 from shoal.cli.errors import CliError
-from shoal.cli.exploring.commands import action_of, all_keys, show_words
+from shoal.cli.exploring.commands import EXPIRES, action_of, all_keys, is_repeatable, show_words
 from shoal.cli.exploring.evidence import (
     Trial,
     has_pending_message,
+    is_resent,
     lost_ttls,
     repeated_earlier_write,
     was_retried,
@@ -26,8 +27,7 @@ from shoal.cli.exploring.identities import Identity, by_caller, by_package
 from shoal.cli.exploring.remedies import KEEP_UNTIL_DONE, remedy_for_retry
 from shoal.cli.exploring.runs import LOST_REPLY, Cause, Injection, Run, Step
 
-_EXPIRES = ("EXPIRE", "PEXPIRE", "EXPIREAT", "PEXPIREAT")
-_MAY_SET_TTL = frozenset({*_EXPIRES, "SET", "SETEX", "PSETEX", "GETEX", "RESTORE"})
+_MAY_SET_TTL = frozenset({*EXPIRES, "SET", "SETEX", "PSETEX", "GETEX", "RESTORE"})
 _SUBSCRIBES = ("SUBSCRIBE", "PSUBSCRIBE", "SSUBSCRIBE")
 
 _SET_TTL_ATOMICALLY = "Write the key and its TTL in one command, transaction or script."
@@ -53,6 +53,8 @@ class Kind:
     blames: Callable[[Run, Step], Step | None] = lambda run, step: step
     """Gives the command whose sender has to cope with a fault at this one, if that was recorded."""
     identifies: Callable[[str, Step, Container[str]], Identity] = by_caller
+    is_harmless: Callable[[Trial], bool] = lambda trial: False
+    """Whether a run that has passed would have passed with any assertions."""
     max_similar: int | None = 2
     """How many commands with the same call site and fingerprint get the fault, in one test."""
     options: Mapping[str, object] = field(default_factory=dict)
@@ -119,7 +121,7 @@ def _is_worth_closing(run: Run, step: Step) -> bool:
 def _judge_close(trial: Trial) -> Judgment:
     """Judge a break before a command. Before a key's first EXPIRE it outlasts the retries."""
     command = trial.hit.command
-    if command.name in _EXPIRES and not command.volatile:
+    if command.name in EXPIRES and not command.volatile:
         if trial.cause is Cause.HANG:
             return Judgment(Verdict.INCONCLUSIVE)
     elif _failed_after_retry(trial) and repeated_earlier_write(trial):
@@ -128,6 +130,15 @@ def _judge_close(trial: Trial) -> Judgment:
     elif _failed_after_retry(trial) and trial.cause is not Cause.CRASH:
         return Judgment(Verdict.INCONCLUSIVE)  # each write ran once, so only the timing has changed
     return _judge_broken_connection(trial)
+
+
+def _is_only_resent(trial: Trial) -> bool:
+    """Whether the client has sent the command again, and nothing else that had run."""
+    return is_resent(trial) and not repeated_earlier_write(trial)
+
+
+def _is_harmlessly_repeated(trial: Trial) -> bool:
+    return is_repeatable(trial.hit.command) and _is_only_resent(trial)
 
 
 def _failed_after_retry(trial: Trial) -> bool:
@@ -160,6 +171,10 @@ def _judge_noscript(trial: Trial) -> Judgment:
         return Judgment(Verdict.INCONCLUSIVE)
     remedy = "A new primary has no scripts. On NOSCRIPT, load the script and run it again."
     return Judgment(Verdict.NO_RECOVERY, remedy)
+
+
+def _has_no_second_effect(trial: Trial) -> bool:
+    return was_retried(trial) and not repeated_earlier_write(trial)
 
 
 def _has_just_provided_script(run: Run, step: Step) -> bool:
@@ -279,9 +294,12 @@ def _judge_lost_write(trial: Trial) -> Judgment:
 
 
 KINDS = (
-    Kind(LOST_REPLY, "Lost reply", _judge_lost_reply, max_similar=None),
-    Kind("close", "Closed at", _judge_close, _is_worth_closing, options={"outage_for": _EXPIRES}),
-    Kind("noscript", "NOSCRIPT", _judge_noscript),
+    Kind(LOST_REPLY, "Lost reply", _judge_lost_reply, is_harmless=_is_harmlessly_repeated, max_similar=None),
+    Kind(
+        "close", "Closed at", _judge_close, _is_worth_closing,
+        is_harmless=_is_only_resent, options={"outage_for": EXPIRES},
+    ),
+    Kind("noscript", "NOSCRIPT", _judge_noscript, is_harmless=_has_no_second_effect),
     Kind("expire", "Expired at", _judge_expiry, lambda run, step: _first_look(run, step) is not None),
     Kind(
         "drop-subscribers", "Dropped at", _judge_dropped_subscribers, _has_own_subscriber,

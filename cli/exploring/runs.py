@@ -9,7 +9,7 @@ from functools import cached_property
 from typing import NamedTuple
 
 from shoal.cli.embedded.rules import ReceivedCommand
-from shoal.cli.exploring.commands import action_of, fingerprint
+from shoal.cli.exploring.commands import EXPIRES, action_of, all_keys, fingerprint
 
 LOST_REPLY = "lost-reply"
 HANG_TIMEOUT_SECONDS = 10.0
@@ -63,6 +63,8 @@ class CallSite(NamedTuple):
     is_in_test_file: bool
     callers: tuple[SourceLine, ...] = ()
     """The application's lines that led to the sender, from the inside out. Those of a library lack text."""
+    client: str = ""
+    """The connection's class, and its settings for retries and timeouts."""
 
 
 @dataclass(frozen=True, eq=False)
@@ -165,6 +167,28 @@ class Run:
             return []
         call = self.call_of(step)
         return [each for each in call[: call.index(step)] if not each.command.is_queued]
+
+    @cached_property
+    def before_first_ttl(self) -> set[Step]:
+        """The commands from a write that leaves a key without a TTL to the EXPIRE that gives it one."""
+        steps: set[Step] = set()
+        created_at: dict[str, int] = {}
+        for number, step in enumerate(self.steps):
+            command = step.command
+            if command.is_queued:
+                continue
+            if any(each.name in EXPIRES for each in (command, *command.queued)):
+                for key in command.persistent:
+                    steps.update(self.steps[created_at.pop(key, number) : number + 1])
+            if command.writes:
+                for key in all_keys(command):
+                    if key not in command.persistent:
+                        created_at[key] = number
+        return steps
+
+    def previous(self, step: Step) -> Step | None:
+        position = self._positions[step]
+        return self.steps[position - 1] if position else None
 
     @cached_property
     def _positions(self) -> dict[Step, int]:

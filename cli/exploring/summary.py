@@ -45,6 +45,8 @@ class Summary:
         skipped = sum((Counter(result.skipped) for result in self._results), Counter[str]())
         if skipped:
             yield f"Skipped: {_counts(skipped, Skipped)}."
+        if skipped[Skipped.OVER_BUDGET]:
+            yield f"The time of {option_prefix}budget has run out, so some faults were not tried."
         if untried := [kind.name for kind in KINDS if kind not in kinds]:
             every_kind = ",".join(["all", *(kind.name for kind in KINDS if not kind.is_in_all)])
             yield f"Not tried: {', '.join(untried)}. Select from {option_prefix}faults={every_kind}."

@@ -143,6 +143,8 @@ class Tracer:
             self._log = open(temporary.name, "a+b", buffering=0)  # noqa: SIM115
         self._frames: Frames | None = None
         self._calls: dict[FrameType, int] = {}
+        self._sites: dict[object, CallSite | None] = {}
+        """A cache, by the position in each frame of the stack."""
 
     def close(self) -> None:
         self._log.close()
@@ -158,6 +160,7 @@ class Tracer:
             finally:
                 self._frames = None
                 self._calls.clear()
+                self._sites.clear()
 
     def locate(self, commands: Iterable[ReceivedCommand]) -> list[Step]:
         """Give each command its origin, if it was traced since the last call."""
@@ -177,12 +180,12 @@ class Tracer:
             steps.append(step)
         return steps
 
-    def _take_origins(self) -> defaultdict[int, deque[tuple[CallSite, int]]]:
+    def _take_origins(self) -> defaultdict[int, deque[tuple[CallSite, int | None]]]:
         """Empty the log, and return the call sites in it by the checksum of their command."""
         self._log.seek(0)
         lines = self._log.read().split(b"\n")[:-1]
         self._log.truncate(0)
-        origins: defaultdict[int, deque[tuple[CallSite, int]]] = defaultdict(deque)
+        origins: defaultdict[int, deque[tuple[CallSite, int | None]]] = defaultdict(deque)
         for line in lines:
             checksums, call, fields = loads(line)
             site = _site_from_json(fields)
@@ -193,31 +196,44 @@ class Tracer:
     def _traced(self, send: Callable[..., Any]) -> Callable[..., Any]:
         @wraps(send)
         def traced(connection: object, command: object, *args: object, **kwargs: object) -> Any:
-            self._note(command)
+            self._note(connection, command)
             return send(connection, command, *args, **kwargs)
 
         @wraps(send)
         async def traced_async(connection: object, command: object, *args: object, **kwargs: object) -> Any:
-            self._note(command)
+            self._note(connection, command)
             return await send(connection, command, *args, **kwargs)
 
         return traced_async if inspect.iscoroutinefunction(send) else traced
 
-    def _note(self, packed: object) -> None:
-        """Log the call site of the commands that a client is about to send."""
+    def _note(self, connection: object, packed: object) -> None:
         frames = self._frames
-        if frames is None or not isinstance(packed, list | tuple):
-            return
+        if frames is not None and isinstance(packed, list | tuple):
+            with suppress(Exception):  # it must not fail a command, whatever the test has mocked
+                self._log_origin(frames, connection, packed)
+
+    def _log_origin(self, frames: Frames, connection: object, packed: Iterable[bytes]) -> None:
+        """Log the call site of the commands that a client is about to send."""
         stack = _stack_up_to_test(frames)
-        site = frames.call_site(stack)
-        if site is None:
+        place = tuple((frame.f_code.co_filename, frame.f_lineno, frame.f_code.co_name) for frame in stack)
+        if place not in self._sites:
+            self._sites[place] = frames.call_site(stack)
+        if (site := self._sites[place]) is None:
             return
-        call = 0
+        call = None
         if self._numbers_calls:
             outermost = next((frame for frame in reversed(stack) if not frames.is_test(frame)), stack[0])
             call = self._calls.setdefault(outermost, len(self._calls))
-        with suppress(OSError, ValueError, TypeError, hiredis.ProtocolError):  # it must not fail a command
-            self._log.write(dumps([_checksums(packed), call, site]).encode() + b"\n")
+        site = site._replace(client=_settings_of(connection))
+        self._log.write(dumps([_checksums(packed), call, site]).encode() + b"\n")
+
+
+def _settings_of(connection: object) -> str:
+    """Describe how a connection responds to faults. Tests may run the same code with different clients."""
+    retry = getattr(connection, "retry", None)
+    retries = retry.get_retries() if retry is not None and hasattr(retry, "get_retries") else None
+    errors = sorted({each.__name__ for each in getattr(connection, "retry_on_error", None) or ()})
+    return f"{type(connection).__name__} {retries} {errors} {getattr(connection, 'socket_timeout', None)}"
 
 
 def _site_from_json(fields: list[Any]) -> CallSite:

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from shoal.cli.exploring.commands import show
-from shoal.cli.exploring.exploration import DEFAULT_LIMIT, Exploration, has_exposed_command
+from shoal.cli.exploring.exploration import Exploration
 from shoal.cli.exploring.findings import Outcome, Result, Verdict, distinct
 from shoal.cli.exploring.history import History
 from shoal.cli.exploring.kinds import parse_injection
@@ -29,11 +29,15 @@ class Explorer:
     def __init__(self, config: pytest.Config) -> None:
         self._config = config
         self._kinds = read_kinds(config)
-        self._history = History(read_baseline(config))
+        self._history = History(read_baseline(config), config.getoption("shoal_budget"))
         self._threads = RerunThreads()
         open_clients()  # connects to the running nodes, before a test can forbid sockets
         self._tracer = Tracer(config.rootpath, numbers_calls=True)
         config.add_cleanup(self._tracer.close)
+        self._first_tracer = Tracer(config.rootpath, numbers_calls=False)
+        config.add_cleanup(self._first_tracer.close)
+        self._interruption: BaseException | None = None
+        """Ctrl-C or `pytest.exit` in a rerun. It is raised again once the test's result is reported."""
         self._test: RepeatableTest | None = None
         self._result: Result | None = None
         """The current test's result. It stays if another plugin repeats the test because it has failed."""
@@ -58,28 +62,41 @@ class Explorer:
         for item in items:
             self._limit(item)  # a wrong marker must not stop the session halfway
 
-    def _limit(self, item: pytest.Item) -> int:
-        """Return how many faults of each kind a test gets. 0 means that it is not explored."""
+    def _limit(self, item: pytest.Item) -> int | None:
+        """Return how many faults of each kind a test gets: 0 if it is not explored, or None by default."""
         if (marker := item.get_closest_marker("shoal_explore")) is None:
-            return DEFAULT_LIMIT if self._config.getoption("shoal_explore") else 0
-        limit = marker.kwargs.get("max_replies", DEFAULT_LIMIT)
+            return None if self._config.getoption("shoal_explore") else 0
+        limit = marker.kwargs.get("max_replies", 0)
         if marker.args or marker.kwargs.keys() - {"max_replies"} or not isinstance(limit, int) or limit < 0:
             raise pytest.UsageError(f"{item.nodeid}: pytest.mark.shoal_explore takes only max_replies=NUMBER")
-        return limit
+        return limit if marker.kwargs else None
 
     # --- hooks -------------------------------------------------------------------------------------
 
     @pytest.hookimpl(wrapper=True)
     def pytest_runtest_protocol(self, item: pytest.Item) -> Generator[None, object, object]:
-        is_wanted = (self._injection or self._limit(item)) and runs_tests(self._config)
+        is_wanted = (self._injection or self._limit(item) != 0) and runs_tests(self._config)
         if is_wanted and isinstance(item, pytest.Function):
-            self._test = RepeatableTest(item, self._tracer, self._threads)
+            self._test = RepeatableTest(item, self._first_tracer, self._tracer, self._threads)
         try:
             with self._threads.muting_abandoned():
-                return (yield)
+                result = yield
         finally:
             self._test = None
             self._result = None
+        self._resume_interruption()
+        return result
+
+    @pytest.hookimpl(wrapper=True, tryfirst=True)
+    def pytest_runtest_logreport(self, report: pytest.TestReport) -> Generator[None, None, None]:
+        yield
+        if report.when == "call":
+            self._resume_interruption()
+
+    def _resume_interruption(self) -> None:
+        if (interruption := self._interruption) is not None:
+            self._interruption = None
+            raise interruption
 
     @pytest.hookimpl(wrapper=True)
     def pytest_fixture_setup(self, request: pytest.FixtureRequest) -> Generator[None, object, object]:
@@ -128,42 +145,49 @@ class Explorer:
         if not report.passed or hasattr(report, "wasxfail"):
             return
         if self._result is None:
-            self._result = self._explore(test)
+            try:
+                self._result = self._explore(test)
+            except pytest.exit.Exception:
+                raise
+            except (Exception, pytest.fail.Exception) as error:  # the test's mocks are active at first
+                self._result = Result(test.name, [_stopped_at(error)])
         vars(report)["shoal_explore"] = self._result.to_json()
         if self._result.findings and not self._config.getoption("shoal_accept"):
             report.outcome = "failed"
             report.longrepr = "\n\n".join(finding.report for finding in distinct(self._result.findings))
 
     def _explore(self, test: RepeatableTest) -> Result:
-        """Rerun a test that has passed, once for each fault, and end with a run without any."""
+        """Explore a test that has passed. It is run again only if that can teach something."""
         if test.first.failure is not None:  # in a subtest, or before another plugin repeated it
             return Result(test.name, [Outcome(Verdict.FLAKY)])
         if test.own_error is not None:
             return Result(test.name, [_stopped_at(test.own_error)])
-        if not has_exposed_command(test.first, self._kinds):
-            return Result(test.name)
         item = test.item
+        preview = Exploration(test, test.first, test.first, self._history)
+        if preview.skip_all_if_known(self._kinds, self._limit(item)):
+            return preview.result
         if cancel_timer := getattr(item.ihook, "pytest_timeout_cancel_timer", None):
             cancel_timer(item=item)  # that of pytest-timeout is meant for one run
+        keys_after_call = SavedKeys()
+        with self._history.spending(), test.rerunning():
+            return self._rerun(test, keys_after_call)
+
+    def _rerun(self, test: RepeatableTest, keys_after_call: SavedKeys) -> Result:
+        """Rerun a test once for each fault, and end with a run without any. Keeps a partial result."""
+        exploration = Exploration(test, test.first, test.first, self._history)
         try:
-            keys_after_call = SavedKeys()
-        except (Exception, pytest.fail.Exception) as error:  # the test's mocks are still active
-            return Result(test.name, [_stopped_at(error)])
-        result = Result(test.name)
-        with test.rerunning():
-            try:
-                exploration = Exploration(test, test.run(None, stays_set_up=True), test.first, self._history)
-                result = exploration.result
-                exploration.explore(self._kinds, self._limit(item))
-                if not exploration.check_clean(test.finish()):
-                    keys_after_call.restore()
-            except pytest.exit.Exception:
-                raise
-            except (Exception, Hang) as error:  # as from another plugin's hook; it must not end the session
-                result.outcomes.append(_stopped_at(error))
-                with suppress(Exception, Hang):
-                    test.finish()
-        return result
+            exploration = Exploration(test, test.run(None, stays_set_up=True), test.first, self._history)
+            exploration.explore(self._kinds, self._limit(test.item))
+            if not exploration.check_clean(test.finish()):
+                keys_after_call.restore()
+        except (KeyboardInterrupt, pytest.exit.Exception) as interruption:
+            exploration.note_interruption()
+            self._interruption = interruption
+        except (Exception, Hang) as error:  # as from another plugin's hook; it must not end the session
+            exploration.result.outcomes.append(_stopped_at(error))
+            with suppress(Exception, Hang):
+                test.finish()
+        return exploration.result
 
 
 def _stopped_at(error: BaseException) -> Outcome:

@@ -63,6 +63,12 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         metavar="SECONDS",
         help="stop a rerun after this time (default: 10 seconds plus ten times that of a clean run)",
     )
+    group.addoption(
+        "--shoal-budget",
+        type=_seconds,
+        metavar="SECONDS",
+        help="start no further fault once the reruns have taken this time",
+    )
     group.addoption("--shoal-repeat", metavar="ID", help="repeat one run from the report of --shoal-explore")
     group.addoption(
         "--shoal-check-cluster",

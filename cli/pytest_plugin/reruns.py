@@ -25,7 +25,7 @@ import pytest
 
 from shoal.cli.embedded.process import NodeProcess
 from shoal.cli.exploring.observation import observing, open_clients
-from shoal.cli.exploring.runs import Cause, Failure, Injection, Run, Step, hang_timeout
+from shoal.cli.exploring.runs import Cause, Failure, Injection, Run, hang_timeout
 from shoal.cli.exploring.saved_keys import SavedKeys
 from shoal.cli.pytest_plugin.background_errors import BackgroundErrors
 from shoal.cli.pytest_plugin.call_sites import Frames, Tracer
@@ -41,7 +41,9 @@ _SKIPPED = Failure(Cause.SKIP, "the test was skipped")
 class RepeatableTest:
     """One test, as the `Subject` of an exploration."""
 
-    def __init__(self, item: pytest.Function, tracer: Tracer, threads: RerunThreads) -> None:
+    def __init__(
+        self, item: pytest.Function, first_tracer: Tracer, tracer: Tracer, threads: RerunThreads
+    ) -> None:
         self.item = item
         self.name = item.nodeid
         self.first = Run()
@@ -60,6 +62,7 @@ class RepeatableTest:
         self._has_failed_run = False
         self._usual_crash_sites: set[str] = set()
         """The lines at which threads or tasks crash without a fault."""
+        self._first_tracer = first_tracer
         self._tracer = tracer
         self._threads = threads
         self._shared_threads: list[threading.Thread] = []
@@ -83,6 +86,14 @@ class RepeatableTest:
     def limit_option(self, limit: int) -> str:
         return f"pytest.mark.shoal_explore(max_replies={limit})"
 
+    def show_progress(self, text: str) -> None:
+        self._write(f"\n{text} ")
+
+    def _write(self, text: str) -> None:
+        """Write to the terminal, if this process has one."""
+        if (terminal := self.item.config.pluginmanager.get_plugin("terminalreporter")) is not None:
+            terminal.write(text, flush=True)
+
     # --- called from pytest's hooks, in every run --------------------------------------------------
 
     def prepare_keys(self) -> None:
@@ -101,7 +112,7 @@ class RepeatableTest:
 
     @contextmanager
     def calling(self, injection: Injection | None) -> Iterator[None]:
-        """Record the commands of the test's call, and inject a fault. Only reruns are traced."""
+        """Record the commands of the test's call, and inject a fault."""
         self.prepare_keys()
         stack = ExitStack()
         with self._sparing_the_test():
@@ -125,18 +136,17 @@ class RepeatableTest:
     @contextmanager
     def _recording(self, injection: Injection | None) -> Iterator[None]:
         run = self._current
+        tracer = self._tracer if self.is_rerunning else self._first_tracer
         if shared := self._shared_subscribers:
             run.has_only_shared_subscribers = set(open_clients("TYPE", "pubsub")) <= set(shared)
             if injection is not None:
                 injection = injection._replace(options={**injection.options, "spared": shared})
         try:
-            with observing(injection) as run.observation, ExitStack() as stack:
-                if self.is_rerunning:
-                    stack.enter_context(self._tracer.tracing(self.item))
+            with observing(injection) as run.observation, tracer.tracing(self.item):
                 yield
         finally:
             commands = [each for each in run.observation.commands if not each.is_in_script]
-            run.steps = self._tracer.locate(commands) if self.is_rerunning else list(map(Step, commands))
+            run.steps = tracer.locate(commands)
 
     def note_report(self, report: pytest.TestReport, call: pytest.CallInfo[Any]) -> None:
         """Note the duration and the failure of a phase, or of a subtest."""
@@ -172,9 +182,8 @@ class RepeatableTest:
 
     def run(self, injection: Injection | None, *, stays_set_up: bool = False) -> Run:
         """Set the test up and call it again, with one fault or none. Return its commands and its failure."""
-        terminal = self.item.config.pluginmanager.get_plugin("terminalreporter")
-        if terminal is not None and injection is not None:
-            terminal.write("+", flush=True)
+        if injection is not None:
+            self._write("+")
         clean_seconds = self._first_seconds if self._first_rerun is None else self._rerun_seconds
         errors = BackgroundErrors(self._frames)
         with (

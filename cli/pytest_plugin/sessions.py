@@ -62,10 +62,14 @@ class ExplorationReport:
         self._kinds = read_kinds(config)
         self._baseline = read_baseline(config)
         self._results: dict[str, Result] = {}
+        self._is_interrupted = False
 
     def add(self, result_json: str) -> None:
         result = Result.from_json(result_json)
         self._results[result.test] = result
+
+    def pytest_keyboard_interrupt(self) -> None:
+        self._is_interrupted = True
 
     def pytest_sessionfinish(self, session: pytest.Session) -> None:
         conclude(session, self._passes)
@@ -91,7 +95,9 @@ class ExplorationReport:
         for line in summary.lines(self._kinds, "--shoal-", is_verbose=self._config.getoption("verbose") > 0):
             terminalreporter.line(line)
         terminalreporter.line(summary.totals())
-        if summary.is_empty:
+        if self._is_interrupted:
+            terminalreporter.line("The session was interrupted, so these results are partial.", red=True)
+        elif summary.is_empty:
             terminalreporter.line(_NOTHING_EXPLORED, red=True)
-        elif summary.findings and self._config.getoption("shoal_accept"):
+        if summary.findings and self._config.getoption("shoal_accept"):
             terminalreporter.line(f"The new findings were added to {self._baseline.path}.")

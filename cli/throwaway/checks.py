@@ -7,6 +7,7 @@ import sys
 import time
 from argparse import Namespace
 from collections.abc import Iterable
+from contextlib import suppress
 from pathlib import Path
 
 from shoal.cli.embedded.rules import ReceivedCommand
@@ -14,7 +15,7 @@ from shoal.cli.errors import CliError
 from shoal.cli.exploring.baseline import Baseline
 from shoal.cli.exploring.cluster_check import ClusterReport, RefusalFinder
 from shoal.cli.exploring.commands import show
-from shoal.cli.exploring.exploration import DEFAULT_LIMIT, Exploration
+from shoal.cli.exploring.exploration import Exploration
 from shoal.cli.exploring.history import History
 from shoal.cli.exploring.kinds import parse_injection, parse_kinds
 from shoal.cli.exploring.runs import Cause, Failure, Injection, Observation, Run, Step, hang_timeout
@@ -39,8 +40,8 @@ class Checks:
             raise CliError(f"--inject takes NUMBER or KIND:NUMBER from a report, not {options.inject!r}")
         if options.accept and not options.baseline:
             raise CliError("--accept needs --baseline FILE")
-        if options.hang_timeout and not (self._explores or self._injection):
-            raise CliError("--hang-timeout needs --explore")
+        if (options.hang_timeout or options.budget) and not (self._explores or self._injection):
+            raise CliError("--hang-timeout and --budget need --explore")
         if not (self._explores or options.check_cluster or self._injection):
             raise CliError("--baseline needs --explore or --check-cluster")
 
@@ -75,12 +76,19 @@ class Checks:
 
     def _explore(self, subject: _RepeatableCommand, first: Run) -> bool:
         """Rerun the command once for each fault, and report. Return whether no new bug remains."""
-        second = subject.run(None) if first.steps else first
-        exploration = Exploration(subject, first, second, History(self._baseline))
-        exploration.explore(self._kinds, self._options.max_faults or DEFAULT_LIMIT)
+        history = History(self._baseline, self._options.budget)
+        with history.spending():
+            second = subject.run(None) if first.steps else first
+            exploration = Exploration(subject, first, second, history)
+            try:
+                exploration.explore(self._kinds, self._options.max_faults)
+            except SystemExit:  # from a signal
+                exploration.note_interruption()
+                with suppress(OSError):  # the terminal may be gone
+                    self._report(Summary([exploration.result]))
+                raise
         summary = Summary([exploration.result])
-        _print(["", *(f"{finding.report}\n" for finding in summary.findings)])
-        _print(summary.lines(self._kinds, "--", is_verbose=False))
+        self._report(summary)
         if summary.is_empty:
             _print(
                 ["Nothing was explored. The command must pass repeatedly, and use the server in $REDIS_URL."]
@@ -91,6 +99,10 @@ class Checks:
             _print([f"Findings added to {self._baseline.path}: {len(summary.findings)}."])
             return True
         return not summary.findings
+
+    def _report(self, summary: Summary) -> None:
+        _print(["", *(f"{finding.report}\n" for finding in summary.findings)])
+        _print(summary.lines(self._kinds, "--", is_verbose=False))
 
 
 class _RepeatableCommand:
@@ -107,6 +119,9 @@ class _RepeatableCommand:
 
     def limit_option(self, limit: int) -> str:
         return f"--max-faults {limit}"
+
+    def show_progress(self, text: str) -> None:
+        print(f"\n{text} ", end="", file=sys.stderr, flush=True)
 
     def run(self, injection: Injection | None) -> Run:
         """Rerun the command with one fault or none, and return what it sent and how it ended."""
