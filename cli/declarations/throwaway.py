@@ -28,8 +28,8 @@ _OF_EXPLORING = ("explore", "faults", "max_faults", "hang_timeout", "budget")
 _OF_CHECKS = (*_OF_EXPLORING, "inject", "check_cluster", "baseline", "accept")
 _DONE = {"stop": "Stopped", "kill": "Killed", "pause": "Paused", "resume": "Resumed", "restart": "Restarted"}
 _FAULTS = (
-    "error", "delay", "close", "lost-reply",
-    "noscript", "expire", "drop-subscribers", "readonly", "lost-write",
+    "error", "delay", "close", "lost-reply", "timeout",
+    "noscript", "expire", "drop-subscribers", "readonly", "lost-write", "data-loss",
 )  # fmt: skip
 _POLL_SECONDS = 0.05
 

@@ -25,6 +25,8 @@ Kind = Literal[
     "drop-subscribers",
     "readonly",
     "lost-write",
+    "timeout",
+    "data-loss",
 ]
 KINDS: tuple[str, ...] = get_args(Kind)
 RESUBSCRIBE_MS = 1500
@@ -59,9 +61,9 @@ class CommandFaults(ABC):
         """Make commands fail within a `with` block. Its end raises AssertionError if none has.
 
         Args:
-            kind: "error", "delay" or "close" before the command runs, or "lost-reply" after it has run.
-                "noscript", "expire", "drop-subscribers", "readonly" and "lost-write" are the other effects
-                of a failover. Each matches only the commands that it can affect.
+            kind: "error", "delay" or "close" before the command runs, or "lost-reply" or "timeout" after
+                it has run. "noscript", "expire", "drop-subscribers", "readonly", "lost-write" and "data-loss"
+                are the other effects of a failover. Each matches only the commands that it can affect.
             command: A name such as "INCR" or "CONFIG GET". By default, any that does not set up a connection.
             key: A pattern as for KEYS, which one of the command's keys must match.
             count: How many commands fail, on all nodes together. None means all.

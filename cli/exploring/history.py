@@ -34,7 +34,7 @@ def situation_of(kind: Kind, run: Run, step: Step) -> Hashable:
         origin: Hashable = fingerprint(command)
     else:
         actions = tuple(dict.fromkeys(map(action_of, (command, *command.queued))))
-        origin = (actions, step.site.sender, step.site.callers, step.site.client)
+        origin = (actions, step.site.sender, step.site.callers, step.site.client, step.site.socket_timeout)
     may_lose_ttl = step in run.before_first_ttl
     return kind.name, origin, command.delivery, may_lose_ttl, may_lose_ttl and bool(command.persistent)
 

@@ -7,7 +7,7 @@ names the evidence that it needs. `node/server/faults/kinds.py` injects the faul
 from __future__ import annotations
 
 from collections.abc import Callable, Container, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import NamedTuple
 
 from shoal.cli.embedded.faults import RESUBSCRIBE_MS
@@ -29,6 +29,7 @@ from shoal.cli.exploring.runs import LOST_REPLY, Cause, Injection, Run, Step
 
 _MAY_SET_TTL = frozenset({*EXPIRES, "SET", "SETEX", "PSETEX", "GETEX", "RESTORE"})
 _SUBSCRIBES = ("SUBSCRIBE", "PSUBSCRIBE", "SSUBSCRIBE")
+_NEED_GROUP = ("XREADGROUP", "XAUTOCLAIM", "XCLAIM")
 
 _SET_TTL_ATOMICALLY = "Write the key and its TTL in one command, transaction or script."
 _FIX_HANDLER = "The code that handles this error has a bug of its own."
@@ -293,6 +294,68 @@ def _judge_lost_write(trial: Trial) -> Judgment:
     return Judgment(Verdict.SURVIVED if trial.cause is None else Verdict.INCONCLUSIVE)
 
 
+# --- a reply that never comes ----------------------------------------------------------------------
+
+
+def _judge_timeout(trial: Trial) -> Judgment:
+    """Look for the harm of a lost reply, and for a handler that catches only connection errors.
+
+    The wait itself can fail a test, so a failed check counts only after a retry that can do harm.
+    """
+    if trial.cause is Cause.HANG and not _has_timed_out(trial):
+        evidence = "the test was stopped, and nothing shows that the client had given up on the reply"
+        return Judgment(Verdict.WAITING, "Give the client a timeout, or raise the hang timeout.", evidence)
+    if _failed_after_retry(trial) and _is_harmlessly_repeated(trial) and trial.cause is not Cause.CRASH:
+        return Judgment(Verdict.INCONCLUSIVE)
+    if trial.failure is not None and trial.failure.is_timeout:  # the test's own limit was the shorter one
+        return Judgment(Verdict.INCONCLUSIVE)
+    judgment = _judge_lost_reply(trial)
+    if judgment.verdict is Verdict.PROPAGATED and _falls_back_if_closed(trial):
+        remedy = "This code handles a connection error, but not a timeout. Catch both."
+        return Judgment(Verdict.NO_RECOVERY, remedy)
+    return judgment
+
+
+def _has_timed_out(trial: Trial) -> bool:
+    site = trial.hit.site
+    timeout = site.socket_timeout if site else None
+    return is_resent(trial) or (timeout is not None and timeout < trial.run.hang_timeout)
+
+
+def _falls_back_if_closed(trial: Trial) -> bool:
+    """Whether the test passes without a retry if the connection closes instead.
+
+    A client may well retry only after a connection error, because a slow command may still run.
+    """
+    closing = trial.injection._replace(options={**trial.injection.options, "kind": LOST_REPLY})
+    control = trial.rerun(closing)
+    if control.failure is not None or control.hit is None:
+        return False
+    return not is_resent(replace(trial, run=control, hit=control.hit))
+
+
+# --- a server that returns empty -------------------------------------------------------------------
+
+
+def _judge_data_loss(trial: Trial) -> Judgment:
+    """Count a crash, and a consumer that does not create its group again. The test misses its data anyway."""
+    if trial.cause is None:
+        return Judgment(Verdict.SURVIVED)
+    if trial.cause is Cause.CRASH:
+        return Judgment(
+            Verdict.CRASH, "A server without persistence restarts empty. Handle the missing data."
+        )
+    commands = trial.run.observation.commands  # with those of scripts
+    later = commands[commands.index(trial.hit.command) :]
+    creates_group = any(list(each.words[:2]) == ["XGROUP", "CREATE"] for each in later)
+    if any(each.name in _NEED_GROUP for each in later) and not creates_group:
+        remedy = "A server without persistence restarts empty. On NOGROUP, create the group again."
+        return Judgment(
+            Verdict.NO_RECOVERY, remedy, "the consumer group is gone, and nobody creates it again"
+        )
+    return Judgment(Verdict.INCONCLUSIVE)
+
+
 KINDS = (
     Kind(LOST_REPLY, "Lost reply", _judge_lost_reply, is_harmless=_is_harmlessly_repeated, max_similar=None),
     Kind(
@@ -310,6 +373,11 @@ KINDS = (
         identifies=by_package, max_similar=1, is_in_all=False,
     ),
     Kind("lost-write", "Lost write", _judge_lost_write, _is_unconfirmed, max_similar=1, is_in_all=False),
+    Kind(
+        "timeout", "No reply", _judge_timeout, is_harmless=_is_harmlessly_repeated,
+        max_similar=1, is_in_all=False,
+    ),
+    Kind("data-loss", "Emptied at", _judge_data_loss, max_similar=1, is_in_all=False),
 )  # fmt: skip
 
 

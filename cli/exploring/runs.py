@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import Enum, auto
@@ -64,7 +65,8 @@ class CallSite(NamedTuple):
     callers: tuple[SourceLine, ...] = ()
     """The application's lines that led to the sender, from the inside out. Those of a library lack text."""
     client: str = ""
-    """The connection's class, and its settings for retries and timeouts."""
+    """The connection's class, and its settings for retries."""
+    socket_timeout: float | None = None
 
 
 @dataclass(frozen=True, eq=False)
@@ -130,6 +132,8 @@ class Run:
     steps: Sequence[Step] = ()
     observation: Observation = field(default_factory=Observation)
     failure: Failure | None = None
+    hang_timeout: float = math.inf
+    """After how many seconds it would have been stopped."""
     task_failure: Failure | None = None
     """In a failed run, the client's error if that has ended an asyncio task that nobody has awaited."""
     has_only_shared_subscribers: bool = False

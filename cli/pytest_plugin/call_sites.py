@@ -28,7 +28,7 @@ import pytest
 from shoal.cli.embedded.rules import ReceivedCommand
 from shoal.cli.exploring.runs import CallSite, SourceLine, Step
 
-_CLIENTS = ("redis", "valkey")
+CLIENTS = ("redis", "valkey")
 _SEND = "send_packed_command"
 _PLUMBING = frozenset({"shoal", "anyio", "trio", "gevent", "hypothesis", "pluggy", "_pytest", "wrapt"})
 _EVENT_LOOP = ("asyncio.base_events", "asyncio.runners")
@@ -114,7 +114,7 @@ class Frames:
 
 def is_user_code(frame: FrameType) -> bool:
     """Whether a frame belongs to a test, to the application, or to a library that they use."""
-    return not _is_plumbing(frame) and _package_of(frame) not in _CLIENTS
+    return not _is_plumbing(frame) and _package_of(frame) not in CLIENTS
 
 
 def _is_plumbing(frame: FrameType) -> bool:
@@ -224,7 +224,8 @@ class Tracer:
         if self._numbers_calls:
             outermost = next((frame for frame in reversed(stack) if not frames.is_test(frame)), stack[0])
             call = self._calls.setdefault(outermost, len(self._calls))
-        site = site._replace(client=_settings_of(connection))
+        timeout = getattr(connection, "socket_timeout", None)
+        site = site._replace(client=_settings_of(connection), socket_timeout=timeout)
         self._log.write(dumps([_checksums(packed), call, site]).encode() + b"\n")
 
 
@@ -233,7 +234,7 @@ def _settings_of(connection: object) -> str:
     retry = getattr(connection, "retry", None)
     retries = retry.get_retries() if retry is not None and hasattr(retry, "get_retries") else None
     errors = sorted({each.__name__ for each in getattr(connection, "retry_on_error", None) or ()})
-    return f"{type(connection).__name__} {retries} {errors} {getattr(connection, 'socket_timeout', None)}"
+    return f"{type(connection).__name__} {retries} {errors}"
 
 
 def _site_from_json(fields: list[Any]) -> CallSite:
@@ -268,7 +269,7 @@ def _stack_up_to_test(frames: Frames) -> list[FrameType]:
 def _connection_classes() -> list[type]:
     """Find the classes that define `send_packed_command` in the installed clients."""
     classes = []
-    for client in _CLIENTS:
+    for client in CLIENTS:
         for module in (f"{client}.connection", f"{client}.asyncio.connection"):
             with suppress(ImportError, AttributeError):
                 bases = import_module(module).Connection.__mro__

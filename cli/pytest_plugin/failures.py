@@ -9,7 +9,7 @@ from types import TracebackType
 import pytest
 
 from shoal.cli.exploring.runs import Cause, Failure
-from shoal.cli.pytest_plugin.call_sites import Frames, is_user_code
+from shoal.cli.pytest_plugin.call_sites import CLIENTS, Frames, is_user_code
 
 _MAX_SUMMARY_LENGTH = 200
 _CLIENT_ERRORS = ("ConnectionError", "ReadOnlyError", "NoScriptError")
@@ -49,11 +49,18 @@ def _stems_from_client(error: BaseException, *, follows_context: bool) -> bool:
     seen = set()
     link: BaseException | None = error
     while link is not None and id(link) not in seen:
-        if any(base.__name__.endswith(_CLIENT_ERRORS) for base in type(link).__mro__):
+        if any(map(_is_client_error, type(link).__mro__)):
             return True
         seen.add(id(link))
         link = link.__cause__ or (link.__context__ if follows_context else None)
     return False
+
+
+def _is_client_error(error_type: type) -> bool:
+    """Whether a client raises this class for an injected fault. Other modules have a TimeoutError too."""
+    if error_type.__name__ == "TimeoutError":
+        return error_type.__module__.partition(".")[0] in CLIENTS
+    return error_type.__name__.endswith(_CLIENT_ERRORS)
 
 
 def _crash_location(error: BaseException, frames: Frames) -> str:

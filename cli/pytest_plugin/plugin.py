@@ -55,7 +55,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         "--shoal-faults",
         metavar="LIST",
         help="explore these kinds of fault: all, or some of lost-reply, close, noscript, expire,"
-        " drop-subscribers, readonly and lost-write",
+        " drop-subscribers, readonly, lost-write, timeout and data-loss",
     )
     group.addoption(
         "--shoal-hang-timeout",

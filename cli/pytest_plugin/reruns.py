@@ -185,15 +185,16 @@ class RepeatableTest:
         if injection is not None:
             self._write("+")
         clean_seconds = self._first_seconds if self._first_rerun is None else self._rerun_seconds
+        seconds = self._hang_timeout or hang_timeout(clean_seconds)
         errors = BackgroundErrors(self._frames)
         with (
-            _time_limit(self._hang_timeout or hang_timeout(clean_seconds)),
+            _time_limit(seconds),
             self._threads.tracking(errors),
             errors.watching_tasks(),
         ):
             if self._is_set_up:
                 self._tear_down()
-            run = Run()
+            run = Run(hang_timeout=seconds)
             self._current = run
             self._first_rerun = self._first_rerun or run
             if self._set_up().passed:

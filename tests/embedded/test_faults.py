@@ -12,6 +12,7 @@ from redis.retry import Retry
 
 import shoal
 from shoal.cli.errors import ConnectionLostError
+from shoal.cli.exploring.observation import observing
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.blocking import BlockingClient
 from tests.patience import DEADLINE_SECONDS
@@ -325,3 +326,59 @@ def test_a_lost_write_is_acknowledged_and_also_gone_after_a_restart():
         assert port(state) == ["1", "9999999999", "0"]
         server.restart()
         assert port(state) == ["1", "9999999999", "0"]
+
+
+def test_a_withheld_reply_leaves_its_connection_silent_until_the_fault_ends(port):
+    with port.send("PING") as client:
+        client.receive()
+        with port.fault("timeout", "RPUSH"):
+            client.send(("RPUSH", "k", "a"), ("RPUSH", "k", "b"))
+            assert port("BLMOVE k k LEFT LEFT 0") == ["a"]
+            assert not client.has_input()
+        assert replies(client, 1) == []
+    assert port("LLEN k") == ["1"]
+
+
+def test_a_data_loss_deletes_all_keys_for_good_and_the_scripts_until_it_ends():
+    with shoal.Server(password=PASSWORD, config={"appendonly": "yes", "appendfsync": "always"}) as server:
+        port = Port(server, server.port)
+        digest = port("SET k 5; SELECT 1; SET other 1; SCRIPT LOAD return(7)")[-1]
+        with server.fault("data-loss"):
+            assert port("PING; INCR k") == ["PONG", "1"]
+            assert port(f"EVALSHA {digest} 0")[0].startswith("NOSCRIPT")
+        assert port(f"EVALSHA {digest} 0") == ["7"]
+        server.restart()
+        assert port("GET k; SELECT 1; EXISTS other") == ["1", "OK", "0"]
+
+
+MOVE = "EVAL return(redis.call('SADD',KEYS[2],redis.call('LPOP',KEYS[1]))) 2 list taken"
+
+
+@pytest.mark.parametrize(
+    ("lines", "delivery"),
+    [
+        ("LPOP list", "pop"),
+        ("LPOP none", ""),
+        ("BRPOP none 0.001", ""),
+        ("ZPOPMIN sorted", "pop"),
+        ("ZPOPMIN none", ""),
+        ("MULTI; LLEN list; LPOP list; EXEC", "pop"),
+        ("MULTI; LLEN list; LPOP none; EXEC", ""),
+        ("LMOVE list taken LEFT LEFT", "claim"),
+        ("XREADGROUP GROUP all me STREAMS stream >", "claim"),
+        ("XREADGROUP GROUP all me NOACK STREAMS stream >", "pop"),
+        ("XREADGROUP GROUP all me STREAMS stream 0", ""),
+        ("XAUTOCLAIM stream all me 0 0", ""),
+        ("XREADGROUP GROUP all me STREAMS stream >; XAUTOCLAIM stream all you 0 0", "claim"),
+        ("XREADGROUP GROUP all me STREAMS stream >; XACK stream all 1-1", "acknowledgment"),
+        ("XACK stream all 1-1", ""),
+        (MOVE, "claim"),
+    ],
+)
+def test_a_record_says_what_a_command_has_taken(server, lines, delivery):
+    server.reset()
+    port = Port(server, server.port)
+    port("RPUSH list a; ZADD sorted 1 a; XADD stream 1-1 a 1; XGROUP CREATE stream all 0")
+    with observing(None) as observation:
+        port(lines)
+    assert [each.delivery for each in observation.commands if not each.is_in_script][-1] == delivery

@@ -95,6 +95,26 @@ def _lose_reply(state: FaultState, fault: Fault, command: Command) -> bool:
     return False
 
 
+def _withhold_reply(state: FaultState, fault: Fault, command: Command) -> bool:
+    """Run the command, and then ignore its client, as a node that hangs would. The fault's end closes it."""
+    session = command.session
+    execute = session.divert or state.server.dispatcher.execute_here
+
+    def ignore(session: Session, argv: Arguments) -> None:
+        if argv is command.client.last:  # an outage has made it start over
+            execute(session, argv)
+
+    def close() -> None:
+        if state.server.sessions.get(session.id) is session:
+            state.server.context.drop(session)
+
+    session.reply_mode = ReplyMode.OFF
+    session.divert = ignore
+    state.cleanups.append((fault, close))
+    # These would be answered anyway. They change only the connection, so nobody can tell if they have run.
+    return command.entry.changes_client or command.name in _ALWAYS_ANSWERED
+
+
 def hold_for_earlier_replies(session: Session, argv: Arguments) -> bool:
     """Hold a plain client's command until the primaries have answered those before it."""
     if session.forwarding is None or not session.forwarding.is_waiting:
@@ -230,6 +250,26 @@ def _put_back(
     propagation.propagate_each()
 
 
+# --- a server that returns empty -------------------------------------------------------------------
+
+
+def _can_lose_data(state: FaultState, command: Command) -> bool:
+    """Whether the command uses data on a standalone primary. A cluster would lose only one shard's."""
+    return _uses_data(state, command) and not command.session.is_clustered and state.server.gates.is_primary
+
+
+def _lose_data(state: FaultState, fault: Fault, command: Command) -> bool:
+    """Delete all keys and scripts before the command, as a restart without persistence does.
+
+    The connections stay, like those that a client has replaced unnoticed. Otherwise most runs would end
+    at a connection error, before the application meets the missing data.
+    """
+    server = state.server
+    flush = next(each for each in server.dispatcher.all_entries if each.spec.name == "FLUSHALL")
+    server.runner.run_uncounted(command.session, flush, [b"FLUSHALL"])
+    return _flush_scripts(state, fault, command)
+
+
 KINDS = {
     "error": Kind(_refuse, hits_any_command=True, hits_when_queued=True),
     "delay": Kind(_delay, hits_any_command=True),
@@ -240,4 +280,6 @@ KINDS = {
     "drop-subscribers": Kind(_drop_subscribers, _publishes_to_subscribers),
     "readonly": Kind(_demote_connections, _is_refused_by_replica, hits_when_queued=True),
     "lost-write": Kind(_lose_write, _can_roll_back),
+    "timeout": Kind(_withhold_reply, _uses_data, hits_any_command=True),
+    "data-loss": Kind(_lose_data, _can_lose_data),
 }
