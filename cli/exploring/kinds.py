@@ -101,7 +101,8 @@ def _judge_lost_reply(trial: Trial) -> Judgment:
     """Look for a retry that has applied a write twice, or a popped element that nobody got."""
     command = trial.hit.command
     has_lost_element = command.delivery == Delivery.POP and trial.cause not in (None, Cause.CRASH)
-    if _failed_after_retry(trial) and not (has_lost_element and trial.cause is Cause.HANG):
+    was_waiting = trial.failure is not None and trial.failure.was_waiting
+    if _failed_after_retry(trial) and not (has_lost_element and was_waiting):
         return _judge_failure(trial, Verdict.WRONG, remedy_for_retry(command))
     if has_lost_element:
         evidence = "the element has left the server, and no client has received it"

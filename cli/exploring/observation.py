@@ -15,8 +15,10 @@ from shoal.cli.exploring.saved_keys import read_ttls
 
 
 @contextmanager
-def observing(injection: Injection | None) -> Iterator[Observation]:
-    """Give an observation that is complete when the block ends."""
+def observing(
+    injection: Injection | None, *, with_ttls: bool = True, with_clients: bool = False
+) -> Iterator[Observation]:
+    """Give an observation that is complete when the block ends. Each optional part queries every node."""
     observation = Observation()
     with ExitStack() as files:
         recorder = files.enter_context(closing(Rule(None, "record")))
@@ -27,8 +29,9 @@ def observing(injection: Injection | None) -> Iterator[Observation]:
         finally:
             paths = ["", *(fault.path for fault in faults)]
             observation.commands = [each for each in recorder.read() if each.fault in paths]
-            if observation.commands:
+            if observation.commands and with_ttls:
                 observation.has_ttl = read_ttls()
+            if observation.commands and with_clients:
                 observation.open_clients = open_clients()
 
 

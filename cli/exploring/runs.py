@@ -144,6 +144,10 @@ class Run:
         """The command at which the fault was injected."""
         return next((step for step in self.steps if step.command.fault), None)
 
+    @property
+    def has_any_ttl(self) -> bool:
+        return any(self.observation.has_ttl.values()) or any(step.command.volatile for step in self.steps)
+
     def exposed_to(self, kind: str) -> list[Step]:
         return [step for step in self.steps if kind in step.command.exposed_to]
 

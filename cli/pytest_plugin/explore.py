@@ -19,7 +19,7 @@ from shoal.cli.exploring.saved_keys import SavedKeys
 from shoal.cli.pytest_plugin.call_sites import Tracer
 from shoal.cli.pytest_plugin.failures import Hang
 from shoal.cli.pytest_plugin.rerun_threads import RerunThreads
-from shoal.cli.pytest_plugin.reruns import RepeatableTest
+from shoal.cli.pytest_plugin.reruns import RepeatableTest, Toolkit
 from shoal.cli.pytest_plugin.sessions import read_baseline, read_kinds, runs_tests
 
 
@@ -30,12 +30,7 @@ class Explorer:
         self._config = config
         self._kinds = read_kinds(config)
         self._history = History(read_baseline(config), config.getoption("shoal_budget"))
-        self._threads = RerunThreads()
         open_clients()  # connects to the running nodes, before a test can forbid sockets
-        self._tracer = Tracer(config.rootpath, numbers_calls=True)
-        config.add_cleanup(self._tracer.close)
-        self._first_tracer = Tracer(config.rootpath, numbers_calls=False)
-        config.add_cleanup(self._first_tracer.close)
         self._interruption: BaseException | None = None
         """Ctrl-C or `pytest.exit` in a rerun. It is raised again once the test's result is reported."""
         self._test: RepeatableTest | None = None
@@ -50,6 +45,14 @@ class Explorer:
             if not self._repeated_test or self._injection is None:
                 forms = "TEST@NUMBER or TEST@KIND:NUMBER"
                 raise pytest.UsageError(f"--shoal-repeat takes {forms} from a report, not {run_id!r}")
+        self._toolkit = Toolkit(
+            kinds=[self._injection.kind] if self._injection else [kind.name for kind in self._kinds],
+            first_tracer=Tracer(config.rootpath, numbers_calls=False),
+            tracer=Tracer(config.rootpath, numbers_calls=True),
+            threads=RerunThreads(),
+        )
+        config.add_cleanup(self._toolkit.first_tracer.close)
+        config.add_cleanup(self._toolkit.tracer.close)
 
     def select(self, items: list[pytest.Item]) -> None:
         """Keep only the test of --shoal-repeat, if that is given, and validate the markers."""
@@ -77,9 +80,9 @@ class Explorer:
     def pytest_runtest_protocol(self, item: pytest.Item) -> Generator[None, object, object]:
         is_wanted = (self._injection or self._limit(item) != 0) and runs_tests(self._config)
         if is_wanted and isinstance(item, pytest.Function):
-            self._test = RepeatableTest(item, self._first_tracer, self._tracer, self._threads)
+            self._test = RepeatableTest(item, self._toolkit)
         try:
-            with self._threads.muting_abandoned():
+            with self._toolkit.threads.muting_abandoned():
                 result = yield
         finally:
             self._test = None

@@ -6,6 +6,7 @@ import re
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
+from threading import Thread  # by name, because a test may mock that in `threading`
 
 import pytest
 
@@ -30,10 +31,10 @@ class RerunThreads:
     """The threads that reruns start. They are daemons, so that none can keep pytest alive."""
 
     def __init__(self) -> None:
-        self._started: list[threading.Thread] = []
-        self._abandoned: list[threading.Thread] = []
+        self._started: list[Thread] = []
+        self._abandoned: list[Thread] = []
 
-    def running(self) -> list[threading.Thread]:
+    def running(self) -> list[Thread]:
         """List the threads that are alive, without those that failed runs have left, and without timers."""
         threads = (each for each in threading.enumerate() if each not in self._abandoned)
         return [each for each in threads if not isinstance(each, threading.Timer)]
@@ -41,10 +42,10 @@ class RerunThreads:
     @contextmanager
     def tracking(self, errors: BackgroundErrors) -> Iterator[None]:
         """Note the threads that start within the block, and report the exceptions that end any thread."""
-        original_start = threading.Thread.start
+        original_start = Thread.start
         self._started = []
 
-        def start(thread: threading.Thread) -> None:
+        def start(thread: Thread) -> None:
             thread.daemon = True
             errors.note_thread_start(thread)
             original_start(thread)
@@ -55,7 +56,7 @@ class RerunThreads:
                 errors.note_thread_error(ending.thread, ending.exc_value)
 
         with pytest.MonkeyPatch.context() as patch:
-            patch.setattr(threading.Thread, "start", start)
+            patch.setattr(Thread, "start", start)
             patch.setattr(threading, "excepthook", excepthook)
             yield
 
@@ -68,7 +69,7 @@ class RerunThreads:
                 with suppress(Error):
                     process.call("CLIENT", "UNBLOCK", number, "ERROR")
             for thread in alive:
-                threading.Thread.join(thread, _JOIN_SECONDS)  # a subclass may raise its error there
+                Thread.join(thread, _JOIN_SECONDS)  # a subclass may raise its error there
 
     @contextmanager
     def muting_abandoned(self) -> Iterator[None]:

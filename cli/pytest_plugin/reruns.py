@@ -15,11 +15,11 @@ import signal
 import sys
 import threading
 import warnings
-from collections.abc import Iterator
+from collections.abc import Container, Iterator
 from contextlib import ExitStack, contextmanager
 from os import getpid, kill
 from threading import Event, Thread
-from typing import Any, Literal
+from typing import Any, Literal, NamedTuple
 
 import pytest
 
@@ -38,12 +38,21 @@ _HANG_SIGNAL = "SIGURG"
 _SKIPPED = Failure(Cause.SKIP, "the test was skipped")
 
 
+class Toolkit(NamedTuple):
+    """What the explored tests of a session share."""
+
+    kinds: Container[str]
+    """The names of the faults that may be injected. Some need more queries in each run."""
+    first_tracer: Tracer
+    tracer: Tracer
+    """That of the reruns, which also tells the application's calls apart."""
+    threads: RerunThreads
+
+
 class RepeatableTest:
     """One test, as the `Subject` of an exploration."""
 
-    def __init__(
-        self, item: pytest.Function, first_tracer: Tracer, tracer: Tracer, threads: RerunThreads
-    ) -> None:
+    def __init__(self, item: pytest.Function, toolkit: Toolkit) -> None:
         self.item = item
         self.name = item.nodeid
         self.first = Run()
@@ -62,9 +71,8 @@ class RepeatableTest:
         self._has_failed_run = False
         self._usual_crash_sites: set[str] = set()
         """The lines at which threads or tasks crash without a fault."""
-        self._first_tracer = first_tracer
-        self._tracer = tracer
-        self._threads = threads
+        self._toolkit = toolkit
+        self._threads = toolkit.threads
         self._shared_threads: list[threading.Thread] = []
         """The threads that are older than the test's own fixtures."""
         self._frames = Frames(item.config.rootpath, item)
@@ -102,7 +110,8 @@ class RepeatableTest:
             return
         self._has_keys = True
         with self._sparing_the_test():
-            self._shared_subscribers = open_clients("TYPE", "pubsub")
+            if "drop-subscribers" in self._toolkit.kinds:
+                self._shared_subscribers = open_clients("TYPE", "pubsub")
             if self._keys is None:
                 self._keys = SavedKeys()
                 self._blocked_at_start = blocked_clients()
@@ -136,13 +145,18 @@ class RepeatableTest:
     @contextmanager
     def _recording(self, injection: Injection | None) -> Iterator[None]:
         run = self._current
-        tracer = self._tracer if self.is_rerunning else self._first_tracer
+        tracer = self._toolkit.tracer if self.is_rerunning else self._toolkit.first_tracer
         if shared := self._shared_subscribers:
             run.has_only_shared_subscribers = set(open_clients("TYPE", "pubsub")) <= set(shared)
             if injection is not None:
                 injection = injection._replace(options={**injection.options, "spared": shared})
+        # Faults are compared with the first rerun. The other clean runs only have to pass.
+        is_compared = run is self._first_rerun or (self.is_rerunning and injection is not None)
+        expects_ttls = self._first_rerun is None or run is self._first_rerun or self._first_rerun.has_any_ttl
+        with_clients = is_compared and "readonly" in self._toolkit.kinds
+        observer = observing(injection, with_ttls=is_compared and expects_ttls, with_clients=with_clients)
         try:
-            with observing(injection) as run.observation, tracer.tracing(self.item):
+            with observer as run.observation, tracer.tracing(self.item):
                 yield
         finally:
             commands = [each for each in run.observation.commands if not each.is_in_script]
@@ -172,7 +186,11 @@ class RepeatableTest:
         self.item.stash[IS_RERUN] = True
         try:
             self._first_teardown = self._tear_down()
-            with pytest.MonkeyPatch.context() as patch, warnings.catch_warnings(record=True):
+            with (
+                pytest.MonkeyPatch.context() as patch,
+                warnings.catch_warnings(record=True),
+                _collecting_only_new_objects(),
+            ):
                 options = self.item.config.option
                 patch.setattr(options, "tbstyle", "native", raising=False)  # the others parse source
                 patch.setattr(sys, "unraisablehook", lambda unraisable: None)
@@ -274,6 +292,16 @@ class RepeatableTest:
         call = pytest.CallInfo.from_call(lambda: hook(item=item, **arguments), when, stops)
         report: pytest.TestReport = item.ihook.pytest_runtest_makereport(item=item, call=call)
         return report
+
+
+@contextmanager
+def _collecting_only_new_objects() -> Iterator[None]:
+    """Hide the existing objects from the garbage collector. A full collection can take longer than a test."""
+    gc.freeze()
+    try:
+        yield
+    finally:
+        gc.unfreeze()
 
 
 @contextmanager
