@@ -290,3 +290,37 @@ def test_a_shared_worker_that_a_fault_has_ended_is_back_for_the_next_test(tmp_pa
     output = run_suite(tmp_path, "shared_worker.py", "-Werror", 0)
     assert "Replies lost: 1." in output
     assert "2 passed" in output
+
+
+SLOW_SHARED_FIXTURE = """
+import pytest
+
+seen = set()
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_makereport(item):
+    report = yield
+    if item not in seen:
+        seen.add(item)
+        report.duration += 1e6
+    return report
+"""
+
+
+def test_queues_tasks_and_mocks_get_their_verdicts_also_in_an_interrupted_session(tmp_path: Path) -> None:
+    shutil.copy(SUITES / "queue_bugs.py", tmp_path)
+    (tmp_path / "conftest.py").write_text(SLOW_SHARED_FIXTURE)
+    output = run_suite(tmp_path, "queue_tests.py", "--shoal-explore", pytest.ExitCode.INTERRUPTED)
+    assert set(re.findall(r"queue_bugs.py:\d+: \w+: (.*) after .*::test_(\w+)@", output)) == {
+        ("lost element", "waiting_worker"),
+        ("still waiting", "redelivery"),
+        ("wrong result", "own_lock"),
+        ("crash", "task"),
+        ("no recovery", "dead_thread"),
+        ("wrong result", "interrupted"),
+    }, output
+    assert "6 failed, 11 passed" in output, output
+    assert re.findall(r"::test_(\w+): not fully", output) == ["mock_that_stops_exploring", "interrupted"]
+    assert "these results are partial" in output
+    assert int(re.findall(r"did not end within (\d+) seconds", output)[0]) < 1e6
+    assert [len((tmp_path / f"runs-{turn}").read_text()) for turn in range(3)] == [4, 1, 1]

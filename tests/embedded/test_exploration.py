@@ -1,0 +1,183 @@
+"""The engine of exploring, with scripted runs: its verdicts, and the faults that it skips."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass, field, replace
+
+import pytest
+
+from shoal.cli.embedded.rules import Delivery, ReceivedCommand
+from shoal.cli.exploring import exploration
+from shoal.cli.exploring.baseline import Baseline
+from shoal.cli.exploring.exploration import Exploration
+from shoal.cli.exploring.findings import Result, Skipped, Verdict
+from shoal.cli.exploring.history import History
+from shoal.cli.exploring.kinds import KINDS, parse_kinds
+from shoal.cli.exploring.runs import CallSite, Cause, Failure, Injection, Observation, Run, SourceLine, Step
+
+RAISES = Failure(Cause.CLIENT_ERROR, "ConnectionError")
+FAILS = Failure(Cause.CHECK, "assert 2 == 1")
+HANGS = Failure(Cause.HANG, "Hang")
+GIVES_UP = Failure(Cause.CHECK, "TimeoutError", is_timeout=True)
+SITE = CallSite(SourceLine("app.py", 1, "send", "send()"), None, "app.py send: send()", False, False)
+
+
+def step(line: str, site: CallSite = SITE, **fields: object) -> Step:
+    words = line.split()
+    exposed_to = [kind.name for kind in KINDS]
+    writes = words[0] != "GET"
+    command = ReceivedCommand(words, words[1:2], (), 0, False, writes=writes, exposed_to=exposed_to)
+    return Step(command._replace(**fields), site, call=0)
+
+
+@dataclass
+class Script:
+    """A test that sends `steps`. After a fault, it sends that command again or stops."""
+
+    steps: list[Step]
+    ending: Callable[[Injection], Failure | None]
+    retries: bool = False
+    name: str = "test"
+    injected: list[int] = field(default_factory=list)
+    progress: list[str] = field(default_factory=list)
+
+    def run(self, injection: Injection | None) -> Run:
+        steps = self.steps
+        if injection is not None:
+            self.injected.append(injection.number)
+            target = steps[injection.number - 1]
+            hit = replace(target, command=target.command._replace(fault="rule"))
+            rest = steps[injection.number - 1 :] if self.retries else []
+            steps = [*steps[: injection.number - 1], hit, *rest]
+        failure = None if injection is None else self.ending(injection)
+        return Run(steps, Observation([each.command for each in steps]), failure)
+
+    def repeat_option(self, injection: Injection) -> str:
+        return str(injection)
+
+    def limit_option(self, limit: int) -> str:
+        return str(limit)
+
+    def show_progress(self, text: str) -> None:
+        self.progress.append(text)
+
+    def explore(
+        self, history: History | None = None, kind: str = "lost-reply", limit: int | None = None
+    ) -> Result:
+        history = history or History(Baseline(None))
+        with history.spending():
+            engine = Exploration(self, self.run(None), self.run(None), history)
+            engine.explore(parse_kinds(kind), limit)
+        return engine.result
+
+
+CLAIM = step("XREADGROUP jobs", delivery=Delivery.CLAIM)
+ACKNOWLEDGMENT = step("XACK jobs", delivery=Delivery.ACKNOWLEDGMENT)
+
+
+@pytest.mark.parametrize(
+    ("steps", "failure", "retries", "verdict"),
+    [
+        ([CLAIM], HANGS, True, Verdict.WAITING),
+        ([CLAIM], GIVES_UP, False, Verdict.WAITING),
+        ([CLAIM], FAILS, True, Verdict.WRONG),
+        ([CLAIM, step("INCR done")], HANGS, False, Verdict.WAITING),
+        ([CLAIM, ACKNOWLEDGMENT, step("INCR done")], HANGS, False, Verdict.NO_RECOVERY),
+        ([step("SET lock me NX")], HANGS, True, Verdict.NO_RECOVERY),
+        ([step("BRPOP jobs 0", delivery=Delivery.POP)], HANGS, True, Verdict.LOST_ELEMENT),
+        ([step("BRPOP jobs 0", delivery=Delivery.POP)], GIVES_UP, True, Verdict.LOST_ELEMENT),
+        ([step("BRPOP jobs 0", delivery=Delivery.POP)], RAISES, False, Verdict.LOST_ELEMENT),
+        ([step("BRPOP jobs 1")], RAISES, False, Verdict.PROPAGATED),
+    ],
+)
+def test_the_verdict_of_a_lost_last_reply(steps, failure, retries, verdict):
+    script = Script(steps, lambda fault: failure if fault.number == len(steps) else None, retries)
+    assert script.explore().verdict is verdict
+
+
+@pytest.mark.parametrize(
+    ("timeout", "failure", "if_closed", "verdict"),
+    [
+        (1.0, RAISES, None, Verdict.NO_RECOVERY),
+        (1.0, RAISES, RAISES, Verdict.PROPAGATED),
+        (1.0, HANGS, None, Verdict.NO_RECOVERY),
+        (None, HANGS, None, Verdict.WAITING),
+        (1.0, GIVES_UP, None, Verdict.INCONCLUSIVE),
+    ],
+)
+def test_the_verdict_of_a_timeout(timeout, failure, if_closed, verdict):
+    read = step("GET price", SITE._replace(socket_timeout=timeout))
+    script = Script([read], lambda fault: if_closed if "kind" in fault.options else failure)
+    assert script.explore(kind="timeout").verdict is verdict
+
+
+@pytest.mark.parametrize(
+    ("steps", "verdict"),
+    [
+        ([CLAIM], Verdict.NO_RECOVERY),
+        ([CLAIM, step("XGROUP CREATE jobs")], Verdict.INCONCLUSIVE),
+        ([step("GET price")], Verdict.INCONCLUSIVE),
+    ],
+)
+def test_the_verdict_of_a_data_loss(steps, verdict):
+    assert Script(steps, lambda fault: FAILS, retries=True).explore(kind="data-loss").verdict is verdict
+
+
+def test_a_propagated_error_settles_its_line_only_for_the_same_callers_client_and_stakes():
+    history = History(Baseline(None))
+    Script([step("LPOP jobs")], lambda fault: RAISES).explore(history)
+    later = Script(
+        [
+            step("LPOP jobs"),
+            step("LPOP jobs", SITE._replace(callers=(SITE.sender._replace(number=2),))),
+            step("LPOP jobs", SITE._replace(client="retries")),
+            step("LPOP jobs", delivery=Delivery.CLAIM),
+        ],
+        lambda fault: RAISES,
+    )
+    assert later.explore(history).skipped == {Skipped.SETTLED: 1}
+    assert later.injected == [2, 3, 4]
+
+
+def test_a_settled_line_is_tried_again_before_an_expire_or_with_an_explicit_limit():
+    history = History(Baseline(None))
+    Script([step("INCR rate")], lambda fault: RAISES).explore(history)
+    with_ttl = Script([step("INCR rate"), step("EXPIRE rate 9", persistent=["rate"])], lambda fault: RAISES)
+    with_ttl.explore(history)
+    assert with_ttl.injected == [1, 2]
+    exhaustive = Script([step("INCR rate"), step("INCR rate")], lambda fault: RAISES)
+    exhaustive.explore(history, limit=20)
+    assert exhaustive.injected == [1, 2]
+
+
+@pytest.mark.parametrize(("line", "verdict"), [("INCR k", Verdict.WRONG), ("SET k 1", Verdict.SURVIVED)])
+def test_a_weak_test_settles_only_an_idempotent_write(line, verdict):
+    history = History(Baseline(None))
+    Script([step(line)], lambda fault: None, retries=True).explore(history)
+    assert Script([step(line)], lambda fault: FAILS, retries=True).explore(history).verdict is verdict
+
+
+def test_a_loop_with_equal_verdicts_gets_its_first_three_faults_and_its_last():
+    script = Script([step("INCR k") for _ in range(10)], lambda fault: None, retries=True)
+    script.explore()
+    assert script.injected == [1, 2, 3, 10]
+
+
+def test_each_test_with_a_key_of_its_own_is_not_another_finding():
+    history = History(Baseline(None))
+    results = [Script([step(f"INCR {key}")], lambda fault: FAILS, True).explore(history) for key in "wxyz"]
+    assert [result.verdict for result in results] == [*[Verdict.WRONG] * 3, Verdict.KNOWN]
+
+
+def test_only_the_first_fault_starts_when_the_budget_is_spent():
+    script = Script([step("INCR k"), step("DECR k")], lambda fault: None)
+    result = script.explore(History(Baseline(None), budget=-1))
+    assert (script.injected, result.verdict) == ([1], Verdict.INCOMPLETE)
+
+
+def test_a_long_test_shows_its_progress(monkeypatch):
+    monkeypatch.setattr(exploration, "PROGRESS_SECONDS", 0)
+    script = Script([step("INCR k"), step("DECR k")], lambda fault: FAILS, retries=True)
+    script.explore()
+    assert script.progress == ["test: lost-reply 1 of 2, findings: 0", "test: lost-reply 2 of 2, findings: 1"]
