@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import cached_property
 
 from shoal.cli.embedded.rules import Delivery, ReceivedCommand
@@ -39,6 +39,11 @@ class Trial:
     @property
     def cause(self) -> Cause | None:
         return None if self.failure is None else self.failure.cause
+
+    def with_other_fault(self, kind: str) -> Trial | None:
+        """Make a control run with another kind of fault at the same command. None if that is not reached."""
+        run = self.rerun(self.injection._replace(options={**self.injection.options, "kind": kind}))
+        return None if run.hit is None else replace(self, run=run, hit=run.hit)
 
 
 def was_retried(trial: Trial) -> bool:

@@ -7,7 +7,7 @@ names the evidence that it needs. `node/server/faults/kinds.py` injects the faul
 from __future__ import annotations
 
 from collections.abc import Callable, Container, Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from shoal.cli.embedded.faults import RESUBSCRIBE_MS
@@ -103,11 +103,27 @@ def _judge_lost_reply(trial: Trial) -> Judgment:
     has_lost_element = command.delivery == Delivery.POP and trial.cause not in (None, Cause.CRASH)
     was_waiting = trial.failure is not None and trial.failure.was_waiting
     if _failed_after_retry(trial) and not (has_lost_element and was_waiting):
-        return _judge_failure(trial, Verdict.WRONG, remedy_for_retry(command))
+        judgment = _judge_failure(trial, Verdict.WRONG, remedy_for_retry(command))
+        if judgment.verdict is Verdict.WRONG and _fails_without_duplicate(trial):
+            return Judgment(Verdict.INCONCLUSIVE)
+        return judgment
     if has_lost_element:
         evidence = "the element has left the server, and no client has received it"
         return Judgment(Verdict.LOST_ELEMENT, KEEP_UNTIL_DONE, evidence)
     return _judge_broken_connection(trial)
+
+
+def _fails_without_duplicate(trial: Trial) -> bool:
+    """Whether the test also fails if the connection closes before the command, so that each write runs once.
+
+    It has then failed for the delay of the retry, such as a worker's backoff.
+    """
+    if trial.cause is Cause.CRASH:
+        return False
+    control = trial.with_other_fault("close")
+    if control is None or control.cause is not trial.cause:
+        return False
+    return not repeated_earlier_write(control)
 
 
 def _is_worth_closing(run: Run, step: Step) -> bool:
@@ -328,11 +344,8 @@ def _falls_back_if_closed(trial: Trial) -> bool:
 
     A client may well retry only after a connection error, because a slow command may still run.
     """
-    closing = trial.injection._replace(options={**trial.injection.options, "kind": LOST_REPLY})
-    control = trial.rerun(closing)
-    if control.failure is not None or control.hit is None:
-        return False
-    return not is_resent(replace(trial, run=control, hit=control.hit))
+    control = trial.with_other_fault(LOST_REPLY)
+    return control is not None and control.failure is None and not is_resent(control)
 
 
 # --- a server that returns empty -------------------------------------------------------------------

@@ -38,6 +38,8 @@ class Script:
     steps: list[Step]
     ending: Callable[[Injection], Failure | None]
     retries: bool = False
+    if_closed: Failure | None = None
+    """How a control run ends, in which the connection closes before the command."""
     name: str = "test"
     injected: list[int] = field(default_factory=list)
     progress: list[str] = field(default_factory=list)
@@ -51,6 +53,8 @@ class Script:
             rest = steps[injection.number - 1 :] if self.retries else []
             steps = [*steps[: injection.number - 1], hit, *rest]
         failure = None if injection is None else self.ending(injection)
+        if injection is not None and injection.options.get("kind") == "close":
+            failure = self.if_closed
         return Run(steps, Observation([each.command for each in steps]), failure)
 
     def repeat_option(self, injection: Injection) -> str:
@@ -122,6 +126,11 @@ def test_the_verdict_of_a_timeout(timeout, failure, if_closed, verdict):
 )
 def test_the_verdict_of_a_data_loss(steps, verdict):
     assert Script(steps, lambda fault: FAILS, retries=True).explore(kind="data-loss").verdict is verdict
+
+
+def test_a_test_that_also_fails_without_the_duplicate_has_only_missed_the_delay_of_the_retry():
+    script = Script([step("INCR k")], lambda fault: GIVES_UP, retries=True, if_closed=GIVES_UP)
+    assert script.explore().verdict is Verdict.INCONCLUSIVE
 
 
 def test_a_propagated_error_settles_its_line_only_for_the_same_callers_client_and_stakes():
