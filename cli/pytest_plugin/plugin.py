@@ -59,13 +59,13 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     )
     group.addoption(
         "--shoal-hang-timeout",
-        type=_seconds,
+        type=seconds,
         metavar="SECONDS",
         help="stop a rerun after this time (default: 10 seconds plus ten times that of a clean run)",
     )
     group.addoption(
         "--shoal-budget",
-        type=_seconds,
+        type=seconds,
         metavar="SECONDS",
         help="start no further fault once the reruns have taken this time",
     )
@@ -84,7 +84,8 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addini("shoal_config", "directives for every Shoal node, one per line", type="linelist")
 
 
-def _seconds(text: str) -> float:
+def seconds(text: str) -> float:
+    """Parse a duration. argparse shows the name of this function in its errors."""
     from shoal.cli.console.argument_values import positive_seconds
 
     return positive_seconds(text)
