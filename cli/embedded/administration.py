@@ -14,7 +14,6 @@ import trio
 
 from shoal.cli.console.output import Printer
 from shoal.cli.embedded.errors import Error, public_errors
-from shoal.cli.embedded.isolation import SUCCESS_LINE
 from shoal.cli.local.certificates import client_options
 from shoal.cli.migration.key_mover import MigrateOptions
 from shoal.cli.migration.plan_runner import run_plan
@@ -59,4 +58,4 @@ if __name__ == "__main__":  # see isolation.py
         administer(*json.load(sys.stdin))
     except Error as problem:
         sys.exit(str(problem))
-    sys.stdout.write(SUCCESS_LINE)
+    print(*sys.argv[1:])

@@ -13,8 +13,8 @@ from types import BuiltinFunctionType
 
 from shoal.cli.embedded.errors import Error
 
-SUCCESS_LINE = "done\n"
-"""What the new process prints last if it has succeeded."""
+_SUCCESS = "done"
+"""The new process gets this as its argument, and prints it last if it has succeeded."""
 
 
 def administrator() -> Callable[..., None]:
@@ -29,7 +29,7 @@ def administrator() -> Callable[..., None]:
 
 
 def _administer_elsewhere(*arguments: object) -> None:
-    command = [sys.executable, "-P", "-m", "shoal.cli.embedded.administration"]
+    command = [sys.executable, "-P", "-m", "shoal.cli.embedded.administration", _SUCCESS]
     done = subprocess.run(command, input=json.dumps(arguments), capture_output=True, text=True, check=False)
-    if not done.stdout.endswith(SUCCESS_LINE):  # a program that ignores SIGCHLD gets no exit status
+    if not done.stdout.endswith(f"{_SUCCESS}\n"):  # a program that ignores SIGCHLD gets no exit status
         raise Error(done.stderr.strip())
