@@ -50,6 +50,7 @@ FOREIGN = {
     *_ERROR_CODES.split(),
     *(
         "kubectl",
+        "dnsLookup",
         "--server-side",
         "--force-conflicts",
         "podman-compose",
