@@ -120,7 +120,13 @@ services:
     entrypoint: [shoal, create, --if-needed, "--yes", --replicas, "1"]
     command: ["node-0:7000", "node-1:7001", "node-2:7002", "node-3:7003", "node-4:7004", "node-5:7005"]
     environment: *tool
-    depends_on: [node-0, node-1, node-2, node-3, node-4, node-5]
+    depends_on:
+      node-0: {condition: service_healthy}
+      node-1: {condition: service_healthy}
+      node-2: {condition: service_healthy}
+      node-3: {condition: service_healthy}
+      node-4: {condition: service_healthy}
+      node-5: {condition: service_healthy}
     healthcheck: {disable: true}
     tmpfs: [/data]
     stop_signal: SIGKILL

@@ -61,7 +61,10 @@ services:
     <<: *image
     entrypoint: [shoal, create, --single-shard, --if-needed, "--yes"]
     command: ["node-0:6379", "node-1:6379", "node-2:6379"]
-    depends_on: [node-0, node-1, node-2]
+    depends_on:
+      node-0: {condition: service_healthy}
+      node-1: {condition: service_healthy}
+      node-2: {condition: service_healthy}
     healthcheck: {disable: true}
     tmpfs: [/data]
     stop_signal: SIGKILL

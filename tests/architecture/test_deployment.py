@@ -106,7 +106,7 @@ def test_the_cluster_is_made_of_all_nodes_once_they_have_started(services: dict[
     options = build_parser().parse_args([*create["entrypoint"][1:], *create["command"]])
     assert list(map(str, options.addresses)) == ADDRESSES
     assert (options.yes, options.if_needed, options.replicas) == (True, True, 1)
-    assert create["depends_on"] == list(NODES)
+    assert create["depends_on"] == {name: {"condition": "service_healthy"} for name in NODES}
     assert "restart" not in create
 
 

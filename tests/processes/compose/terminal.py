@@ -12,14 +12,7 @@ from tests.cli.runs import Place
 from tests.cli.transcripts import blocks, commands, type_in
 from tests.processes.compose.engine import run
 
-WAIT_FOR_NODES = (
-    "for word; do case $$word in node-*) until shoal-health $$word; do sleep 3; done; esac; done;"
-    ' exec "$$0" "$$@"'
-)
-"""`shoal create` gives the nodes only a minute to start."""
-
 LONGER_TIMEOUTS = {
-    "[shoal, create": f"[sh, -c, '{WAIT_FOR_NODES}', shoal, create",
     "timeout: 3s": "timeout: 60s",
     "retries: 2": "retries: 100",
     "start_period: 60s": "start_period: 600s",
