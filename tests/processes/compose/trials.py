@@ -190,7 +190,7 @@ def failed_start(terminal: Terminal) -> None:
     terminal.type("docker compose up --detach node-3")
     wait_until(lambda: ask(7003, "CONFIG", "SET", "requirepass", "other"), "node-3 has a password")
     terminal.type(f"! {UP} --no-recreate 2>&1", """... service "create" didn't complete successfully ...""")
-    terminal.type("docker compose logs --tail 10 create", "... node-3:7003 wants a password ...")
+    terminal.type("docker compose logs create", "... node-3:7003 wants a password ...")
     terminal.type("docker compose restart node-3")
     terminal.type(UP)
     terminal.type(f"shoal del-node {HOST}:7000 node-5 --yes")
