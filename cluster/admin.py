@@ -42,7 +42,7 @@ from shoal.cluster.sentinel import requested_failover
 from shoal.cluster.slot_owners import epochs, handoffs, own_role, setslot
 from shoal.cluster.slot_sets import ALL_SLOTS, ranges_to_bits, slots_of
 from shoal.cluster.slots import slot_ranges
-from shoal.cluster.state.context import AdminError, Context
+from shoal.cluster.state.context import AdminError, Context, Election
 from shoal.cluster.state.history import Kind
 from shoal.cluster.state.names import bus_address
 from shoal.cluster.state.node import Node
@@ -313,4 +313,6 @@ def _failover(context: LayoutContext, mode: FailoverMode) -> None:
         context.record_own(Kind.ELECTION, "received CLUSTER FAILOVER TAKEOVER")
         election.take_over(context, primary)
         return
+    if mode is FailoverMode.FORCE:
+        context.election = Election()  # the wait after a refused attempt would outlast this request
     manual_failover.request(context, force=mode is FailoverMode.FORCE)

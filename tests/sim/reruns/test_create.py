@@ -232,3 +232,21 @@ def test_the_advice_works_after_most_voters_have_lost_their_disks(monkeypatch):
     assert run_line(cluster, advised_command(caught.value)) == 0
     assert "cannot outvote" in create(cluster).run()["warnings"][-1]
     assert replica.view.myself.owns_slots
+
+
+@pytest.mark.parametrize("delay_ms", [0, 6000])
+def test_the_advised_failover_works_at_any_time_with_the_timeouts_of_compose(delay_ms):
+    cluster = Cluster(0, (1, 1, 1), appendonly=True, cluster_node_timeout=5000)
+    cluster.ask(cluster.nodes[0], "SET", KEY, 1)
+    cluster.run(2000)
+    for node in reversed(cluster.nodes):  # the replicas leave early, so they ask for votes in vain
+        cluster.connect(node).send(("SHUTDOWN",))
+        cluster.run(100)
+    cluster.run_until(lambda: not cluster.alive, "all nodes have stopped")
+    cluster.nodes[0].storage.files.clear()
+    for node in cluster.nodes:
+        node.start()
+    with pytest.raises(CliError, match="has not rejoined") as caught:
+        create(cluster).run()
+    cluster.run(delay_ms)
+    assert run_line(cluster, advised_command(caught.value)) == 0
