@@ -59,7 +59,7 @@ def internal_names(view: ClusterView, addressing: Addressing) -> bytes:
     """
     among_peers = Addressing(tls=addressing.tls)
     names = ",".join(
-        f"{node.id}={node.hostname}:{among_peers.port(node)}"
+        f"{node.id}={node.hostname}@{among_peers.port(node)}"  # redis-py fails on a second colon
         for node in view.nodes.values()
         if node.hostname and not addressing.hostname(node)
     )

@@ -21,7 +21,7 @@ SlotRange = tuple[int, int]
 _CACHED_LINES = 1024
 _NODE_ID_LENGTH = 40
 _ID_CHARACTERS = frozenset("0123456789abcdefghijklmnopqrstuvwxyz")
-_INTERNAL_NAME = re.compile(r"(?P<id>\w+)=(?P<host>[\w.-]+):(?P<port>[0-9]{1,5})")
+_INTERNAL_NAME = re.compile(r"(?P<id>\w+)=(?P<host>[\w.-]+)@(?P<port>[0-9]{1,5})")
 _ADDRESS_IN_TEXT = re.compile(r"(?:\[[0-9a-f:]+\]|\b[0-9.]{7,15}):[0-9]+")
 
 

@@ -164,9 +164,11 @@ def test_outside_the_nodes_network_the_tool_shows_and_accepts_their_host_names(p
     published = f"{HOST}:{external_port(second)}"
     for node, name in zip(pair, ("node-0", "node-1"), strict=True):
         node.ask("CONFIG", "SET", "cluster-announce-client-ipv4", HOST, "cluster-announce-hostname", name)
-    wait_until(lambda: "=node-1:" in ask(external_port(first), "CLUSTER", "INFO"), "the name spreads")
+    wait_until(lambda: "=node-1@" in ask(external_port(first), "CLUSTER", "INFO"), "the name spreads")
     assert "node-1" not in ask(external_port(first), "CLUSTER", "NODES")
     assert "cluster_internal_names" not in first.ask("CLUSTER", "INFO")
+    for line in ask(external_port(first), "CLUSTER", "INFO").splitlines():
+        assert line.count(":") == 1, "redis-py could not parse this"
 
     for slot, name in enumerate(("node-1", f"node-1:{second.port}")):
         assert shoal("reshard", seed, "--ranges", slot, "--to", name, "--yes").status == 0
