@@ -60,7 +60,8 @@ async def wait_for_nodes(
             if not existing.serves:
                 existing = await _with_evidence(existing, listed.links)
             # An absent node may yet start with newer data, or with the missing vote.
-            is_stuck = not listed.absent and (existing.strangers or existing.needs_operator)
+            needs_operator = is_connected and existing.needs_operator  # until then, the rules blame the bus
+            is_stuck = not listed.absent and (existing.strangers or needs_operator)
             may_change = (listed.absent or existing.may_have_unnoticed_losses) and waited < _GRACE_SECONDS
             if is_overdue or is_stuck or (is_connected and existing.is_settled and not may_change):
                 return existing
