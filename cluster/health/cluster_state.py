@@ -162,8 +162,10 @@ def _wait_for_majority(context: Context) -> None:
     How it arises: when a cluster stops node by node, a replica replaces the first primary. That primary is
     also the first to start. The voters in its nodes.conf may since have been replaced, drained or removed.
     Why it matters: until a node tells it of the failover, it accepts writes that it will discard.
-    The rule: it serves only after a majority of the voters has shown that we are in their view, and so has
-    checked our claim. A reply alone shows nothing, because every node answers the ping of a stranger.
+    The rule: it serves only after a majority of the voters has answered its ping, and has shown that it is
+    in their view. Such a voter has checked the claim, and any objection directly follows its reply. A reply
+    alone shows nothing, because every node answers the ping of a stranger. Nor does a voter's own ping,
+    which may have waited in a socket since before the election.
     Why it ends: a member connects to us as soon as it can, and corrects our idea of the voters too.
     """
     context.awaits_majority = context.myself.owns_slots and not _is_confirmed(context.view)
@@ -177,8 +179,12 @@ def _is_confirmed(view: ClusterView) -> bool:
     """
 
     def is_member(node: Node) -> bool:
+        if node.is_myself:
+            return True
+        if node.link is None or not node.link.pongs:
+            return False
         links = node.link, view.links.get(node.inbound_link)
-        return node.is_myself or any(link is not None and link.peer_knows_us for link in links)
+        return any(link is not None and link.peer_knows_us for link in links)
 
     def confirms(node: Node) -> bool:
         still_votes = not view.voters.is_primaries or bool(node.slot_bits & ~view.unclaimed_bits)

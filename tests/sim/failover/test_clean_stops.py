@@ -442,3 +442,22 @@ def test_the_expiries_of_a_replaced_primary_do_not_make_its_copy_look_newer(file
     stop_in_turn(cluster, former, successor)
     start_nodes(successor, former)
     assert first_read(cluster) is None
+
+
+def test_pings_from_before_its_replacement_do_not_let_a_slow_primary_serve():
+    """The pings wait in its sockets while it starts, and the replies to its own are late."""
+    cluster, primary, replica, voters = start(EVERYSEC, cluster_node_timeout=5000, cluster_fast_failover="no")
+    shut_down(cluster, primary)
+    cluster.run(1000)
+    primary.start()
+    cluster.run(1)
+    primary.pause()
+    cluster.run(1500)
+    delay = cluster.network.cut([node.host for node in (replica, *voters)], [primary.host], one_way=True)
+    cluster.run_until(lambda: replica.view.myself.owns_slots, "the replica takes over")
+    primary.resume()
+    for _ in range(15):
+        cluster.run(100)
+        assert not primary.view.state_ok
+    cluster.network.heal(delay)
+    cluster.run_until(lambda: primary.view.myself.is_replica, "it follows")
