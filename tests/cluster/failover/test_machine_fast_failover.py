@@ -176,6 +176,9 @@ def test_a_primary_that_loses_its_links_serves_only_after_a_majority_has_answere
     stage.wait(2000)
     assert not stage.view.state_ok
     stage.receive(B, stage.ping(B), inbound=True)
+    stage.wait(600)
+    assert not stage.view.state_ok
+    stage.pongs(B)
     assert not stage.view.state_ok
     stage.wait(600)
     assert stage.view.state_ok

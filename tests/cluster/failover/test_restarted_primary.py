@@ -25,6 +25,12 @@ def restart(me: str = A, members: tuple = STANDARD, **settings: object) -> Stage
     return stage
 
 
+def answer(stage: Stage, node: str, **header: object) -> None:
+    """Let a member ping the restarted node, and answer its ping."""
+    stage.receive(node, stage.ping(node, **header), inbound=True)
+    stage.receive(node, stage.ping(node, MessageType.PONG, **header))
+
+
 def serves_soon(stage: Stage) -> bool:
     stage.wait(3000)
     return stage.view.state_ok
@@ -51,25 +57,24 @@ def test_only_the_extensions_of_shoal_show_that_without_a_link_to_us(flags, coun
 
 def test_a_drained_voter_counts_only_if_all_nodes_answer() -> None:
     stage = restart(A, (*STANDARD[:2], member(D, A)), require_full_coverage=False)
-    stage.receive(B, stage.ping(B, slots=NO_SLOTS), inbound=True)
+    answer(stage, B, slots=NO_SLOTS)
     assert not serves_soon(stage)
-    stage.receive(D, stage.ping(D), inbound=True)
+    answer(stage, D)
     assert serves_soon(stage)
 
 
 def test_a_voter_that_turns_out_to_be_replaced_stops_counting() -> None:
     stage = restart(A, (*STANDARD[:4], member(E, B)))
-    stage.receive(B, stage.ping(B), inbound=True)
+    answer(stage, B)
     stage.receive(B, stage.ping(B, replica_of=E, flags=NodeFlag.REPLICA, config_epoch=5), inbound=True)
     assert not serves_soon(stage)
-    promoted = stage.ping(E, replica_of=None, flags=NodeFlag.PRIMARY, config_epoch=5)
-    stage.receive(E, promoted, inbound=True)
+    answer(stage, E, replica_of=None, flags=NodeFlag.PRIMARY, config_epoch=5)
     assert serves_soon(stage)
 
 
 def test_a_successor_that_we_have_not_met_keeps_us_from_serving() -> None:
     stage = restart()
-    stage.receive(B, stage.ping(B), inbound=True)
+    answer(stage, B)
     stage.receive(B, Update(stage.header(B), 5, F, ALL_OF_A), inbound=True)
     assert not serves_soon(stage)
 
