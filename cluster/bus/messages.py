@@ -100,6 +100,8 @@ class MessageFlag(_Flags):
     """Shoal's own, with CHECK_OFFSET: the candidate has not synced since its start, or for long."""
     LEFT_EARLY = 131072
     """Shoal's own, with CHECK_OFFSET: only the primary's final offset can vouch for the candidate."""
+    VOTED_TO_REPLACE = 262144
+    """Shoal's own, in pings to a RESUMED primary: our vote may still elect one of its replicas."""
 
 
 class Header(NamedTuple):

@@ -28,7 +28,6 @@ RANK_DELAY_MS = 1000
 SHARD_RANK_DELAY_MS = 500
 SHARD_RANK_DELAY_MS_PER_NODE = 30
 """An election involves every node, so in a large cluster it takes longer than the usual delay."""
-MINIMUM_VOTE_WAIT_MS = 2000
 RETRY_FACTOR = 2
 REPEAT_DELAY_MS = 100
 MAX_REQUESTS = 5
@@ -66,7 +65,7 @@ def advance(context: FailoverContext) -> None:
             _log_obstacle(context, "waiting the delay before a new failover can start")
         elif terms.may_take_over(context):
             _request_votes(context, primary, is_manual or is_primary_stale)
-    elif context.now_ms >= election.requested_ms + vote_wait_ms(context):
+    elif context.now_ms >= election.requested_ms + voting.vote_wait_ms(context):
         _log_obstacle(context, "the failover attempt expired")
         votes = f"{len(election.votes[election.epoch])} of {context.view.quorum} required votes"
         context.record_own(Kind.NO_ELECTION, f"timed out in epoch {election.epoch} with {votes}")
@@ -170,11 +169,6 @@ def _kind_of_election(context: Context) -> Takeover:
     return kind
 
 
-def vote_wait_ms(context: Context) -> int:
-    """How long to wait for votes. Attempts are twice this far apart."""
-    return max(2 * context.settings.node_timeout_ms, MINIMUM_VOTE_WAIT_MS)
-
-
 def start_at_ms(context: Context) -> int:
     """Return when this replica will request votes, given its current rank.
 
@@ -217,7 +211,7 @@ def retry_at_ms(context: Context) -> float:
     election = context.election
     if not election.started_ms:
         return 0
-    return election.requested_ms + RETRY_FACTOR * vote_wait_ms(context) if election.requested else inf
+    return election.requested_ms + RETRY_FACTOR * voting.vote_wait_ms(context) if election.requested else inf
 
 
 def deadline_ms(context: Context) -> float:
@@ -291,7 +285,7 @@ def _shard_delay_ms(context: Context) -> int:
     if not (rank := _shard_rank(context)):
         return 0
     election = context.election
-    yielded_ms = min(max(election.rival_ms - election.started_ms, 0), vote_wait_ms(context))
+    yielded_ms = min(max(election.rival_ms - election.started_ms, 0), voting.vote_wait_ms(context))
     running_election_ms = max(SHARD_RANK_DELAY_MS, SHARD_RANK_DELAY_MS_PER_NODE * len(context.view.nodes))
     return yielded_ms + running_election_ms + (rank - 1) * SHARD_RANK_DELAY_MS
 

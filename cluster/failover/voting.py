@@ -15,6 +15,7 @@ from shoal.cluster.state.node import Link, Node
 from shoal.cluster.state.view import ClusterView
 from shoal.cluster.voters import reconfiguration
 
+MINIMUM_VOTE_WAIT_MS = 2000
 REVOTE_FACTOR = 2
 QUIET_FACTOR = 2
 """A running node pings one that does not answer about once in each node timeout."""
@@ -63,6 +64,7 @@ def grant_or_deny_vote(context: Context, sender: Node, header: Header, arrived_o
         sender.primary.voted_about_ms = context.now_ms
         sender.primary.voted_for = sender.id
         sender.primary.voted_in_epoch = view.current_epoch
+        sender.primary.vote_expires_ms = context.now_ms + vote_wait_ms(context)
     if sender.primary is me.primary:
         context.election = Election()
     context.persist(fsync=True)
@@ -123,6 +125,11 @@ def _reason_data_is_old(candidate: Node, primary: Node, header: Header) -> str |
     return data_age.reason_to_deny(candidate, header) or clean_stops.reason_to_deny(
         candidate, primary, header
     )
+
+
+def vote_wait_ms(context: Context) -> int:
+    """How long a candidate waits for votes. Its attempts are twice this far apart."""
+    return max(2 * context.settings.node_timeout_ms, MINIMUM_VOTE_WAIT_MS)
 
 
 def bound_to_sibling_ms(context: Context, candidate: Node) -> int:

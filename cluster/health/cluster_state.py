@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from shoal.cluster.bus.messages import Ping
+from shoal.cluster.bus.messages import MessageFlag, Ping
 from shoal.cluster.effects import ClusterStateChanged, Level
 from shoal.cluster.settings import ClusterSettings
 from shoal.cluster.slot_sets import ALL_SLOTS
@@ -165,7 +165,8 @@ def _wait_for_majority(context: Context) -> None:
     The rule: it serves only after a majority of the voters has answered its ping, and has shown that it is
     in their view. Such a voter has checked the claim, and any objection directly follows its reply. A reply
     alone shows nothing, because every node answers the ping of a stranger. Nor does a voter's own ping,
-    which may have waited in a socket since before the election.
+    which may have waited in a socket since before the election. After a clean stop, a voter does not count
+    while its vote may still elect a replica, because a slow winner announces itself late.
     Why it ends: a member connects to us as soon as it can, and corrects our idea of the voters too.
     """
     context.awaits_majority = context.myself.owns_slots and not _is_confirmed(context.view)
@@ -181,7 +182,7 @@ def _is_confirmed(view: ClusterView) -> bool:
     def is_member(node: Node) -> bool:
         if node.is_myself:
             return True
-        if node.link is None or not node.link.pongs:
+        if node.link is None or not node.link.pongs or node.has_voted_to_replace_us:
             return False
         links = node.link, view.links.get(node.inbound_link)
         return any(link is not None and link.peer_knows_us for link in links)
@@ -201,6 +202,7 @@ def record_ping(sender: Node, message: Ping, link: Link) -> None:
     """
     has_extensions = sender.runs_shoal and message.extensions.shard_id is not None
     link.peer_knows_us |= has_extensions or not link.is_outbound
+    sender.has_voted_to_replace_us = MessageFlag.VOTED_TO_REPLACE in message.header.message_flags
 
 
 def await_unknown_owner(context: Context) -> None:

@@ -154,6 +154,8 @@ class Node:
     """When it announced that offset."""
     has_resumed: bool = False
     """Whether its last header said that it has restarted from such a stop."""
+    has_voted_to_replace_us: bool = False
+    """Whether its last ping said that its vote may still elect one of our replicas."""
     absent_since_ms: int = 0
     """Since when we have known this replica to be down or out of sync, or 0."""
     missed_offset: int | None = None
@@ -231,6 +233,8 @@ class Node:
     """The ID of the replica that got it."""
     voted_about_ms: int = 0
     voted_in_epoch: int = 0
+    vote_expires_ms: int = 0
+    """From then on, that replica no longer counts it."""
 
     # What it has last sent in Shoal's own messages
 

@@ -461,3 +461,21 @@ def test_pings_from_before_its_replacement_do_not_let_a_slow_primary_serve():
         assert not primary.view.state_ok
     cluster.network.heal(delay)
     cluster.run_until(lambda: primary.view.myself.is_replica, "it follows")
+
+
+@pytest.mark.parametrize("pause_ms", [3000, 15_000], ids=["it wins late", "its votes expire"])
+def test_a_restarted_primary_takes_no_write_that_a_slow_candidate_would_discard(pause_ms):
+    cluster, primary, replica, _ = start(EVERYSEC, cluster_node_timeout=5000, cluster_fast_failover="no")
+    shut_down(cluster, primary)
+    cluster.run_until(
+        lambda: any("Starting a failover" in line for line in cluster.log[-5:]), "it asks", every_ms=1
+    )
+    replica.pause()
+    cluster.run(100)
+    primary.start()
+    cluster.run(pause_ms)
+    is_acknowledged = cluster.ask_all(primary, [("SET", KEY, "new")]) == ["OK"]
+    assert is_acknowledged == (pause_ms > 10_000)
+    replica.resume()
+    cluster.run(3000)
+    assert cluster.ask(cluster.owner_of(0), "GET", KEY) == ("new" if is_acknowledged else "old")
