@@ -9,16 +9,21 @@ from tests.optional import only_with
 
 ROOT = Path(os.environ.get("SHOAL_PEERS", "/opt/peers"))
 
+REDIS62_SERVER = ROOT / "redis62" / "bin" / "redis-server"
 REDIS7_SERVER = ROOT / "redis7" / "bin" / "redis-server"
 REDIS7_CLI = ROOT / "redis7" / "bin" / "redis-cli"
 REDIS7_BENCHMARK = ROOT / "redis7" / "bin" / "redis-benchmark"
+REDIS72_SERVER = ROOT / "redis72" / "bin" / "redis-server"
+REDIS74_SERVER = ROOT / "redis74" / "bin" / "redis-server"
 REDIS8_CLI = ROOT / "redis8" / "bin" / "redis-cli"
 REDIS8_SERVER = ROOT / "redis8" / "bin" / "redis-server"
 REDIS82_SERVER = ROOT / "redis82" / "bin" / "redis-server"
+REDIS86_SERVER = ROOT / "redis86" / "bin" / "redis-server"
 REDIS88_SERVER = ROOT / "redis88" / "bin" / "redis-server"
 REDIS7_CHECK_RDB = ROOT / "redis7" / "bin" / "redis-check-rdb"
 VALKEY8_CLI = ROOT / "valkey8" / "bin" / "valkey-cli"
 VALKEY8_SERVER = ROOT / "valkey8" / "bin" / "valkey-server"
+VALKEY90_SERVER = ROOT / "valkey90" / "bin" / "valkey-server"
 VALKEY9_CLI = ROOT / "valkey9" / "bin" / "valkey-cli"
 VALKEY9_SERVER = ROOT / "valkey9" / "bin" / "valkey-server"
 STACK74_SERVER = ROOT / "stack74" / "bin" / "redis-server"

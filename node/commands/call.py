@@ -131,6 +131,11 @@ class Call:
         """Whether databases other than 0 may be used. In a cluster, only a single shard has them."""
         return True
 
+    @property
+    def emulates_valkey(self) -> bool:
+        """Whether the options that only Valkey has are accepted. A gate has checked its version."""
+        return False
+
     def may_cross_slots(self, command: str) -> bool:
         """Whether this command may use keys of other slots. A single shard allows it, and counts the call."""
         return True

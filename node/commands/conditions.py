@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from xxhash import xxh3_64_hexdigest
 
+from shoal.node.commands.origins import DEFAULT_ORIGIN, Origin
 from shoal.node.commands.spec import Arg
 from shoal.node.dataset.database import WRONG_TYPE
 from shoal.node.dataset.types.values import StringValue, Value
@@ -46,10 +47,10 @@ class Condition:
         return (string_digest(value) == self.operand.lower()) == (self.word in _OF_EQUALS)
 
 
-def comparison_args(since: str | None = None) -> tuple[Arg, ...]:
+def comparison_args(since: str | None = None, ifeq_origin: Origin = DEFAULT_ORIGIN) -> tuple[Arg, ...]:
     """The choices between comparisons as COMMAND DOCS shows them."""
     return (
-        Arg("ifeq-value", token="IFEQ", since=since),
+        Arg("ifeq-value", token="IFEQ", since=since, origin=ifeq_origin),
         Arg("ifne-value", token="IFNE", since=since),
         Arg("ifdeq-digest", "integer", token="IFDEQ", since=since),
         Arg("ifdne-digest", "integer", token="IFDNE", since=since),

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from shoal.node.commands.call import Call
 from shoal.node.commands.registry import COMMANDS, command
-from shoal.node.commands.spec import Arg, Flag, RunsOn
+from shoal.node.commands.spec import Arg, Flag, RunsOn, documented
 from shoal.node.resp.replies import Reply, Status
 
 
@@ -22,6 +22,7 @@ def help_command(container: str, *, since: str, acl: frozenset[str] | set[str] =
         summary="Returns the syntax and summary of each subcommand.",
         acl=acl,
         runs_on=parent.runs_on or RunsOn.ANY_NODE,
+        origin=parent.origin,
     )
     def show_help(call: Call) -> Reply:
         return _lines(container)
@@ -32,7 +33,7 @@ def _lines(container: str) -> Reply:
     lines = [f"{container} <subcommand> [<arg> [value] [opt] ...]. Subcommands are:"]
     subcommands = COMMANDS[container.lower().encode()].subcommands
     for child, spec in sorted(subcommands.items()):
-        args = [child.decode().upper(), *map(spell, spec.arguments)]
+        args = [child.decode().upper(), *map(spell, documented(spec.arguments))]
         lines += [" ".join(args), f"    {spec.summary}"]
     return [Status(line.encode()) for line in lines]
 
@@ -42,10 +43,10 @@ def spell(argument: Arg) -> str:
     if argument.type == "pure-token":
         text = argument.token or argument.name.upper()
     elif argument.type == "oneof":
-        text = " | ".join(map(spell, argument.arguments))
+        text = " | ".join(map(spell, documented(argument.arguments)))
         text = text if argument.optional else f"<{text}>"
     elif argument.type == "block":
-        text = " ".join(map(spell, argument.arguments))
+        text = " ".join(map(spell, documented(argument.arguments)))
     else:
         text = f"<{argument.name}>"
     if argument.token and argument.type != "pure-token":

@@ -180,9 +180,9 @@ def parse_cursor(text: bytes) -> int:
 
 
 def parse_scan_options(
-    words: Sequence[bytes], *, with_type: bool = False, of_hash: bool = False
+    words: Sequence[bytes], *, with_type: bool = False, of_hash: bool = False, with_noscores: bool = False
 ) -> ScanOptions:
-    """Parse MATCH and COUNT, plus TYPE for SCAN and NOVALUES for HSCAN."""
+    """Parse MATCH and COUNT, plus TYPE for SCAN, NOVALUES for HSCAN and NOSCORES for Valkey's ZSCAN."""
     options = ScanOptions()
     rest = iter(words)
     for word in rest:
@@ -190,6 +190,9 @@ def parse_scan_options(
         if name == b"NOVALUES":
             if not of_hash:
                 raise CommandError("ERR NOVALUES option can only be used in HSCAN")
+            options.with_values = False
+            continue
+        if name == b"NOSCORES" and with_noscores:
             options.with_values = False
             continue
         value = next(rest, None)

@@ -10,6 +10,7 @@ import sys
 from collections.abc import Callable
 from typing import TypeVar
 
+from shoal.node.commands.origins import DEFAULT_ORIGIN, Form, Origin
 from shoal.node.commands.spec import Arg, ChannelSpec, CommandSpec, Flag, Handler, KeySpec, Merged, RunsOn
 
 COMMANDS: dict[bytes, CommandSpec] = {}
@@ -51,6 +52,8 @@ def command(
     is_shard_query: bool = False,
     runs_on: RunsOn | None = None,
     merged: Merged | None = None,
+    origin: Origin = DEFAULT_ORIGIN,
+    forms: tuple[Form, ...] = (),
 ) -> Callable[[H], H]:
     """Declare a command (`GET`) or a subcommand (`CONFIG|GET`, after its `container`).
 
@@ -83,6 +86,8 @@ def command(
                 runs_on=runs_on
                 or _implied_place(name, handler, flags, is_for_nodes=internal and bool(permission_of)),
                 merged=merged,
+                origin=origin,
+                forms=forms,
             )
         )
         return handler
@@ -101,7 +106,14 @@ def _implied_place(name: str, handler: Handler, flags: Flag, *, is_for_nodes: bo
 
 
 def container(
-    name: str, *, group: str, since: str, summary: str, flags: Flag = Flag.NONE, runs_on: RunsOn | None = None
+    name: str,
+    *,
+    group: str,
+    since: str,
+    summary: str,
+    flags: Flag = Flag.NONE,
+    runs_on: RunsOn | None = None,
+    origin: Origin = DEFAULT_ORIGIN,
 ) -> None:
     """Declare a command that only holds subcommands, such as CONFIG."""
     add(
@@ -114,6 +126,7 @@ def container(
             complexity="Varies with the subcommand.",
             summary=summary,
             runs_on=runs_on,
+            origin=origin,
         )
     )
 

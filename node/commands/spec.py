@@ -11,6 +11,7 @@ from dataclasses import field
 from enum import Enum, IntFlag, auto
 from functools import cached_property
 
+from shoal.node.commands.origins import DEFAULT_ORIGIN, Form, Origin
 from shoal.node.dataset.algorithms.numbers import parse_integer
 from shoal.node.resp.replies import Reply
 from shoal.support.lazy_dataclasses import dataclass
@@ -215,6 +216,12 @@ class Arg:
     key_spec: int | None = None
     since: str | None = None
     arguments: tuple[Arg, ...] = ()
+    origin: Origin = DEFAULT_ORIGIN
+
+
+def documented(arguments: Sequence[Arg]) -> list[Arg]:
+    """Return the arguments without those that need the emulation of Valkey."""
+    return [argument for argument in arguments if not argument.origin.is_opt_in]
 
 
 _GROUP_CATEGORIES = {
@@ -272,6 +279,9 @@ class CommandSpec:
     runs_on: RunsOn | None = None
     """Without it, a plug-in's command without keys runs on `RunsOn.ANY_SHARD`."""
     merged: Merged | None = None
+    origin: Origin = DEFAULT_ORIGIN
+    forms: tuple[Form, ...] = ()
+    """These two say what other servers lack, for the directive `emulate`. Not for plug-ins."""
 
     @cached_property
     def full_name(self) -> str:
@@ -425,9 +435,12 @@ def key_arg(name: str = "key", *, spec: int = 0, multiple: bool = False, optiona
     return Arg(name, "key", key_spec=spec, multiple=multiple, optional=optional)
 
 
-def token(name: str, *, optional: bool = False, since: str | None = None) -> Arg:
+def token(
+    name: str, *, optional: bool = False, since: str | None = None, origin: Origin = DEFAULT_ORIGIN
+) -> Arg:
     """A keyword without an operand, such as NX."""
-    return Arg(name.lower().replace(" ", "-"), "pure-token", token=name, optional=optional, since=since)
+    label = name.lower().replace(" ", "-")
+    return Arg(label, "pure-token", token=name, optional=optional, since=since, origin=origin)
 
 
 def one_of(name: str, *choices: Arg, optional: bool = False, since: str | None = None) -> Arg:

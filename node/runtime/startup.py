@@ -166,6 +166,8 @@ def _log_start(config: Config, log: Log) -> None:
     log.notice("oO0OoO0OoO0Oo Shoal is starting oO0OoO0OoO0Oo")
     log.notice(f"Shoal version={__version__}, bits=64, pid={os.getpid()}, just started")
     log.notice(f"Compatible with Redis version={REDIS_VERSION}")
+    if config.emulate:
+        log.notice(f"Emulating {config.emulate}: clients are refused what that server lacks")
     log.notice(f"Implementation: {implementation.NAME}")
     if reason := implementation.FALLBACK_REASON:
         log.warning(

@@ -28,6 +28,7 @@ from shoal.node.scripting.conversion import ARGUMENTS_MAX, boolean, from_lua, sc
 from shoal.node.scripting.numbers import numeric_tools
 from shoal.node.scripting.sources import FILES
 from shoal.node.scripting.tail_calls import keep_frames
+from shoal.support import releases
 from shoal.support.lazy_dataclasses import dataclass
 
 if IS_COMPILED:
@@ -141,6 +142,7 @@ class Interpreter:
         version_number: int,
         *,
         deprecated_api: bool = False,
+        release: releases.Release | None = None,
     ) -> None:
         self._sources = sources
         self._caller = caller
@@ -173,6 +175,7 @@ class Interpreter:
                 b"sha1hex": lambda text: sha1(text).hexdigest().encode(),
                 b"version": version.encode(),
                 b"version_number": version_number,
+                **_emulated_identity(release),
                 b"deprecated_api": deprecated_api,
                 b"quoted": quote,
                 b"is_debugged": lambda: caller.debugger is not None,
@@ -362,6 +365,19 @@ class Interpreter:
 
     def _set_resp(self, version: int) -> None:
         self._caller.resp = int(version)
+
+
+def _emulated_identity(release: releases.Release | None) -> dict[bytes, object]:
+    """Return the entries of `host` from which scripts learn which server they run on."""
+    if release is None:
+        return {}
+    if not release.is_valkey:
+        return {b"is_redis": True}
+    return {
+        b"server_name": release.product.encode(),
+        b"valkey_version": release.version.encode(),
+        b"valkey_version_number": releases.version_number(release.version),
+    }
 
 
 _OUT_OF_MEMORY = b"ERR Error running script, not enough memory"

@@ -120,6 +120,9 @@ class Dispatcher:
     def refuse(
         self, session: Session, entry: CommandEntry | None, argv: Arguments, error: CommandError
     ) -> Reply:
+        emulation = self._context.gates.emulation
+        if entry is None and emulation is not None and session.is_application:
+            error = emulation.lookup_error(argv, is_known=self.table.has_name(argv[0])) or error
         if entry is not None and error.text != nacks.HELD:
             entry.rejected_calls += 1
         if (interceptor := self._context.gates.interceptor) is not None:

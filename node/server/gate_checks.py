@@ -104,6 +104,23 @@ class GateChecks:
 
     # --- the rules. For EXEC, `flags` also say whether a queued command writes. ----------------------
 
+    def check_emulated_name(self, session: Session, entry: CommandEntry, argv: Arguments, flags: int) -> None:
+        """A link passes, because its proxy has checked the client's commands, and adds some of its own."""
+        assert self._gates.emulation is not None
+        if session.is_application and not session.is_link:
+            self._gates.emulation.check_name(entry.spec, argv)
+
+    def check_emulated_options(
+        self, session: Session, entry: CommandEntry, argv: Arguments, flags: int
+    ) -> None:
+        """EXEC checks the options of a queued command when it runs that."""
+        emulation = self._gates.emulation
+        assert emulation is not None
+        if session.is_application and not session.is_link and not _is_queued(session, entry):
+            emulation.check_options(entry.spec, argv)
+        elif entry.script_at:
+            emulation.script_call = argv
+
     def check_acl(self, session: Session, entry: CommandEntry, argv: Arguments, flags: int) -> None:
         self._acl.check(session, entry.spec, argv)
 

@@ -16,6 +16,7 @@ from shoal.node.server.clients.own_database import MAY_LEAVE_DATABASE
 from shoal.node.server.cluster.single_shard.command_check import uses_keys
 from shoal.node.server.conditions import table as conditions
 from shoal.node.server.durable.command_check import is_about_keys, uses_data
+from shoal.node.server.emulation.availability import varies
 from shoal.node.server.gate_checks import LOADING, LOGINS, NOT_CAUGHT_UP, GateChecks
 from shoal.node.server.scripting.checks import ScriptChecks
 from shoal.node.server.state.client_state import ReplyMode
@@ -40,6 +41,11 @@ def until_first_write(start: str = SAME) -> InScript:
     return InScript(SAME, start, lambda run: not run.wrote, rank=4)
 
 
+def depends_on_version(command: CommandEntry) -> bool:
+    """Whether an emulated server may lack the command or an option. A script may call such a command."""
+    return bool(command.script_at) or varies(command.spec)
+
+
 ALL, WRITES, MAY_WRITE = all_but(), having(Flag.WRITE), having(Flag.WRITE | Flag.MAY_REPLICATE)
 SHARED_CHANGES = frozenset(
     {"ACL|SETUSER", "ACL|DELUSER", "ACL|LOAD", "CLUSTER|CONFIG-SET"}
@@ -58,6 +64,8 @@ REPLICA_NEEDS_PYTHON, SLOT = "replica needs Python", "slot"
 
 # fmt: off
 GATES = (
+    Gate("unknown to the emulated server", depends_on_version, GateChecks.check_emulated_name, on_proxy=True,
+         when=lambda g: g.emulation, script=None),
     Gate("authentication", lacking(Flag.NO_AUTH), "NOAUTH Authentication required.",
          client=lambda c: c.must_authenticate, script=None, on_proxy=True),
     Gate("transaction", having(Flag.NO_MULTI), "ERR Command not allowed inside a transaction",
@@ -171,6 +179,9 @@ GATES = (
     Gate("keys in flight", lambda command: command.is_write or command.writes_any_key,
          GateChecks.hold_leaving,
          when=lambda g: g.migrating_keys, script=None),
+
+    Gate("option of a newer server", depends_on_version, GateChecks.check_emulated_options, on_proxy=True,
+         when=lambda g: g.emulation, script=InScript(ScriptChecks.check_emulated_options)),
 
     # No later gate redirects or holds a client's command, which would use up the fault.
     Gate("fault of a test", ALL, GateChecks.intercept, on_proxy=True,

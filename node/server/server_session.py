@@ -29,6 +29,7 @@ from shoal.node.server.clients.nacks import nack_backlog
 from shoal.node.server.clients.pubsub import PubSub
 from shoal.node.server.config.config import ChangeError
 from shoal.node.server.config.directive_types import ULONG_MAX
+from shoal.node.server.emulation.emulation import Emulation
 from shoal.node.server.state.client_state import Blocked, BlockReason
 from shoal.node.server.state.session import Session
 
@@ -98,6 +99,17 @@ class ServerSession(Session):
     def shared_state(self) -> SharedState | None:
         """Set if this client's changes of users and functions are for all nodes."""
         return self.server.shared_state if self.server.gates.shares_state and not self.is_replay else None
+
+    @property
+    def emulation(self) -> Emulation | None:
+        """Set if this client must take the node for another server."""
+        emulation = self.server.gates.emulation
+        return emulation if emulation is not None and self.client.is_application else None
+
+    @property
+    def emulates_valkey(self) -> bool:
+        emulation = self.server.gates.emulation
+        return emulation is not None and emulation.release.is_valkey
 
     @property
     def is_primary(self) -> bool:

@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from shoal.node.commands.call import Call
 from shoal.node.commands.counts import parse_random_count, require_signed_count
 from shoal.node.commands.options import SCAN_ARGS, SYNTAX_ERROR, ScanOptions, parse_cursor, parse_scan_options
+from shoal.node.commands.origins import Origin, opt_in
 from shoal.node.commands.registry import command
 from shoal.node.commands.spec import Arg, Flag, KeyUse, block, key_arg, one_key, token
 from shoal.node.dataset.algorithms.glob import select_matching
@@ -164,7 +165,11 @@ def sscan(call: Call, key: bytes, cursor: bytes, *args: bytes) -> Reply:
     complexity=_SCAN_COMPLEXITY,
     summary="Returns the next cursor and a batch of hash fields with their values.",
     keys=_READ,
-    arguments=(key_arg(), *SCAN_ARGS, token("NOVALUES", optional=True)),
+    arguments=(
+        key_arg(),
+        *SCAN_ARGS,
+        token("NOVALUES", optional=True, origin=Origin(redis="7.4.0", valkey="8.0.0")),
+    ),
     tips=_UNPREDICTABLE,
 )
 def hscan(call: Call, key: bytes, cursor: bytes, *args: bytes) -> Reply:
@@ -187,7 +192,7 @@ def hscan(call: Call, key: bytes, cursor: bytes, *args: bytes) -> Reply:
     complexity=_SCAN_COMPLEXITY,
     summary="Returns the next cursor and a batch of sorted set members with their scores.",
     keys=_READ,
-    arguments=(key_arg(), *SCAN_ARGS),
+    arguments=(key_arg(), *SCAN_ARGS, token("NOSCORES", optional=True, origin=opt_in("8.0.0"))),
     tips=_UNPREDICTABLE,
 )
 def zscan(call: Call, key: bytes, cursor: bytes, *args: bytes) -> Reply:
@@ -195,7 +200,7 @@ def zscan(call: Call, key: bytes, cursor: bytes, *args: bytes) -> Reply:
     value = call.db.read_as(key, SortedSet)
     if value is None:
         return [b"0", []]
-    options = parse_scan_options(args)
+    options = parse_scan_options(args, with_noscores=call.emulates_valkey)
     scores: Mapping[bytes, float]
     if len(value) <= call.encoding_limits.zset_max_listpack_entries:  # libraries rely on a listpack's order
         position, scores = 0, dict(value.items())
@@ -203,6 +208,8 @@ def zscan(call: Call, key: bytes, cursor: bytes, *args: bytes) -> Reply:
     else:
         scores = value.scores
         position, members = _scan(value.scores, position, options)
+    if not options.with_values:
+        return [b"%d" % position, members]
     found = members * 2
     found[::2], found[1::2] = members, format_floats([scores[member] for member in members])
     return [b"%d" % position, found]

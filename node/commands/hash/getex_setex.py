@@ -19,6 +19,8 @@ from shoal.node.commands.hash.options import (
     fields_of,
     parse_expiry_option,
 )
+from shoal.node.commands.options import SYNTAX_ERROR
+from shoal.node.commands.origins import Origin, opt_in
 from shoal.node.commands.registry import command
 from shoal.node.commands.spec import Arg, Flag, KeyUse, block, key_arg, one_key, one_of, token
 from shoal.node.dataset.types.hashes import ExpiringHash, HashValue, new_hash
@@ -32,6 +34,7 @@ from shoal.support.lazy_dataclasses import dataclass
     flags=Flag.WRITE | Flag.FAST,
     group="hash",
     since="8.0.0",
+    origin=Origin(valkey="9.0.0"),
     complexity="O(N) for N given fields.",
     summary="Returns the values of hash fields and can set or remove their expiry.",
     keys=one_key(KeyUse.RW | KeyUse.ACCESS | KeyUse.UPDATE),
@@ -80,6 +83,7 @@ def _get_and_delete(call: Call, key: bytes, value: HashValue, fields: Sequence[b
     flags=Flag.WRITE | Flag.FAST,
     group="hash",
     since="8.0.0",
+    origin=Origin(valkey="9.1.0"),
     complexity="O(N) for N given fields.",
     summary="Removes hash fields and returns their values.",
     keys=one_key(KeyUse.RW | KeyUse.ACCESS | KeyUse.DELETE),
@@ -99,11 +103,19 @@ def hgetdel(call: Call, key: bytes, *args: bytes) -> Reply:
     flags=Flag.WRITE | Flag.DENYOOM | Flag.FAST,
     group="hash",
     since="8.0.0",
+    origin=Origin(valkey="9.0.0"),
     complexity="O(N) for N fields set.",
     summary="Sets hash fields, with an optional condition and expiry.",
     keys=one_key(KeyUse.RW | KeyUse.UPDATE),
     arguments=(
         key_arg(),
+        Arg(
+            "key-condition",
+            "oneof",
+            optional=True,
+            origin=opt_in("9.1.0", error="ERR unknown argument: {word}"),
+            arguments=(token("NX"), token("XX")),
+        ),
         one_of("condition", token("FNX"), token("FXX"), optional=True),
         EXPIRATION_OR_KEEPTTL,
         block(
@@ -115,11 +127,13 @@ def hgetdel(call: Call, key: bytes, *args: bytes) -> Reply:
     ),
 )
 def hsetex(call: Call, key: bytes, *args: bytes) -> Reply:
-    request = _parse_request("hsetex", args, call.now_ms)
+    request = _parse_request("hsetex", args, call.now_ms, with_key_condition=call.emulates_valkey)
     value = call.db.change_hash(key, args)
     pairs = request.words
     fields = pairs[::2]
     at_ms = request.at_ms
+    if request.key_condition == (b"XX" if value is None else b"NX"):
+        return 0
     if request.condition == b"FXX" and (value is None or not all(field in value for field in fields)):
         return 0
     if request.condition == b"FNX" and value is not None and any(field in value for field in fields):
@@ -136,7 +150,7 @@ def hsetex(call: Call, key: bytes, *args: bytes) -> Reply:
     if at_ms is None:
         if not (isinstance(value, ExpiringHash) and value.expiries.at):
             call.propagate(b"HSET", key, *pairs)  # for replicas that know no field TTLs
-        elif not request.ends_with_fields:  # older servers need FIELDS last
+        elif request.key_condition or not request.ends_with_fields:  # not all servers take these forms
             options = filter(None, (request.condition, request.expiration))
             call.propagate(b"HSETEX", key, *options, b"FIELDS", b"%d" % len(fields), *pairs)
     elif has_passed(call, at_ms):
@@ -160,9 +174,13 @@ class _Request:
     """The keyword of the option that decides about the fields' TTLs."""
     at_ms: int | None = None
     condition: bytes = b""
+    key_condition: bytes = b""
+    """Valkey's NX or XX."""
 
 
-def _parse_request(name: str, args: Sequence[bytes], now_ms: int) -> _Request:
+def _parse_request(
+    name: str, args: Sequence[bytes], now_ms: int, *, with_key_condition: bool = False
+) -> _Request:
     """Parse the options and the FIELDS list of HGETEX or HSETEX, in any order."""
     has_values = name == "hsetex"
     timeless = b"KEEPTTL" if has_values else b"PERSIST"
@@ -182,6 +200,10 @@ def _parse_request(name: str, args: Sequence[bytes], now_ms: int) -> _Request:
             if request.condition:
                 raise CommandError("ERR Only one of FXX or FNX arguments can be specified")
             request.condition = word
+        elif with_key_condition and word in (b"NX", b"XX") and not request.words:
+            if request.key_condition not in (b"", word):
+                raise CommandError(SYNTAX_ERROR)
+            request.key_condition = word
         elif word in TIME_WORDS or word == timeless:
             if request.expiration:
                 raise CommandError(

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable, Sequence
 from itertools import takewhile
 
 from shoal.node.commands.call import Call
 from shoal.node.commands.options import SYNTAX_ERROR
+from shoal.node.commands.origins import Form, Origin
 from shoal.node.commands.registry import command
 from shoal.node.commands.sorted_set.members import zadd
 from shoal.node.commands.spec import Arg, Flag, KeyUse, block, key_arg, one_key, one_of, token
@@ -23,6 +25,20 @@ from shoal.node.dataset.types.sorted_sets import SortedSet
 from shoal.node.resp.replies import NULL_ARRAY, CommandError, Decimal, Reply
 
 UNIT = one_of("unit", token("M"), token("KM"), token("FT"), token("MI"))
+_LOWER_CASE_UNITS = (b"m", b"km", b"ft", b"mi")
+
+
+def upper_case_unit(locate: Callable[[Sequence[bytes]], Sequence[bytes]]) -> Form:
+    """Declare that Redis 6.2 takes units only in lower case. `locate` picks them among the arguments."""
+
+    def find(arguments: Sequence[bytes]) -> bytes | None:
+        units = (unit for unit in locate(arguments) if unit.lower() in _LOWER_CASE_UNITS)
+        return next((unit for unit in units if not unit.islower()), None)
+
+    origin = Origin(redis="7.0.0", error="ERR unsupported unit provided. please use m, km, ft, mi")
+    return Form("with a unit in upper case", origin, find)
+
+
 _UNITS = {b"m": 1.0, b"km": 1000.0, b"ft": 0.3048, b"mi": 1609.34}
 _ADD_OPTIONS = frozenset({b"NX", b"XX", b"CH"})
 _READ = KeyUse.RO | KeyUse.ACCESS
@@ -141,6 +157,7 @@ def geohash(call: Call, key: bytes, *members: bytes) -> Reply:
     flags=Flag.READONLY,
     group="geo",
     since="3.2.0",
+    forms=(upper_case_unit(lambda arguments: arguments[3:4]),),
     complexity="O(log(N))",
     summary="Returns how far two members are from each other.",
     keys=one_key(_READ),

@@ -8,8 +8,16 @@ from operator import itemgetter
 
 from shoal.node.commands.call import Call
 from shoal.node.commands.options import SYNTAX_ERROR
+from shoal.node.commands.origins import opt_in
 from shoal.node.commands.registry import command
-from shoal.node.commands.sorted_set.geo import UNIT, parse_place, parse_unit, show_distance, show_place
+from shoal.node.commands.sorted_set.geo import (
+    UNIT,
+    parse_place,
+    parse_unit,
+    show_distance,
+    show_place,
+    upper_case_unit,
+)
 from shoal.node.commands.spec import (
     Arg,
     Flag,
@@ -60,6 +68,16 @@ _SHAPE = (
         "by",
         block("circle", Arg("radius", "double", token="BYRADIUS"), UNIT),
         block("box", Arg("width", "double", token="BYBOX"), Arg("height", "double"), UNIT),
+        Arg(
+            "polygon",
+            "block",
+            token="BYPOLYGON",
+            origin=opt_in("9.0.0"),
+            arguments=(
+                Arg("num-vertices", "integer"),
+                block("vertices", Arg("longitude", "double"), Arg("latitude", "double"), multiple=True),
+            ),
+        ),
     ),
     _ORDER,
     _count(),
@@ -68,6 +86,18 @@ _STORE_OPTIONS = (
     Arg("key", "key", token="STORE", optional=True, key_spec=1),
     Arg("key", "key", token="STOREDIST", optional=True, key_spec=2),
 )
+
+
+def _units_of_shapes(arguments: Sequence[bytes]) -> list[bytes]:
+    keywords = [word.upper() for word in arguments]
+    after_radius = [unit for word, unit in zip(keywords, arguments[2:], strict=False) if word == b"BYRADIUS"]
+    after_box = [unit for word, unit in zip(keywords, arguments[3:], strict=False) if word == b"BYBOX"]
+    return after_radius + after_box
+
+
+_SHAPE_FORMS = (upper_case_unit(_units_of_shapes),)
+_PLACE_FORMS = (upper_case_unit(lambda arguments: arguments[4:5]),)
+_MEMBER_FORMS = (upper_case_unit(lambda arguments: arguments[3:4]),)
 
 
 @dataclass(slots=True)
@@ -114,6 +144,7 @@ Found = tuple[bytes, float, float]
     flags=Flag.READONLY,
     group="geo",
     since="6.2.0",
+    forms=_SHAPE_FORMS,
     complexity=_COMPLEXITY,
     summary="Returns the members inside a circle or a box.",
     keys=one_key(_READ),
@@ -123,7 +154,7 @@ Found = tuple[bytes, float, float]
 def geosearch(call: Call, key: bytes, *args: bytes) -> Reply:
     value = call.db.read_as(key, SortedSet)
     search = Search("geosearch")
-    _parse(search, value, args, _SEARCH_OPTIONS)
+    _parse(search, value, args, _with_polygon(call, _SEARCH_OPTIONS))
     return _run_search(call, search, value)
 
 
@@ -133,6 +164,7 @@ def geosearch(call: Call, key: bytes, *args: bytes) -> Reply:
     flags=Flag.WRITE | Flag.DENYOOM,
     group="geo",
     since="6.2.0",
+    forms=_SHAPE_FORMS,
     complexity=_COMPLEXITY,
     summary="Stores the members inside a circle or a box.",
     keys=(key_at(1, _STORE), key_at(2, _READ)),
@@ -147,7 +179,7 @@ def geosearch(call: Call, key: bytes, *args: bytes) -> Reply:
 def geosearchstore(call: Call, destination: bytes, source: bytes, *args: bytes) -> Reply:
     value = call.db.read_as(source, SortedSet)
     search = Search("geosearchstore", destination=destination)
-    _parse(search, value, args, _REPLAYED_OPTIONS if call.is_replaying else _SEARCH_AND_STORE_OPTIONS)
+    _parse(search, value, args, _with_polygon(call, _SEARCH_AND_STORE_OPTIONS))
     return _run_search(call, search, value)
 
 
@@ -182,6 +214,7 @@ def _last_after(option: bytes, first_option: int, argv: Sequence[bytes]) -> list
     flags=Flag.WRITE | Flag.DENYOOM,
     group="geo",
     since="3.2.0",
+    forms=_PLACE_FORMS,
     complexity=_COMPLEXITY,
     summary="Returns or stores the members within a radius of a point.",
     keys=_keys_from(6),
@@ -203,6 +236,7 @@ def georadius(
     flags=Flag.READONLY,
     group="geo",
     since="3.2.10",
+    forms=_PLACE_FORMS,
     complexity=_COMPLEXITY,
     summary="Returns the members within a radius of a point.",
     keys=one_key(_READ),
@@ -223,6 +257,7 @@ def georadius_ro(
     flags=Flag.WRITE | Flag.DENYOOM,
     group="geo",
     since="3.2.0",
+    forms=_MEMBER_FORMS,
     complexity=_COMPLEXITY,
     summary="Returns or stores the members within a radius of a given member.",
     keys=_keys_from(5),
@@ -243,6 +278,7 @@ def georadiusbymember(
     flags=Flag.READONLY,
     group="geo",
     since="3.2.10",
+    forms=_MEMBER_FORMS,
     complexity=_COMPLEXITY,
     summary="Returns the members within a radius of a given member.",
     keys=one_key(_READ),
@@ -301,8 +337,12 @@ _STORING_OPTIONS: Options = {b"STORE": 1, b"STOREDIST": 1}
 _GEOSEARCH_OPTIONS: Options = {b"FROMMEMBER": 1, b"FROMLONLAT": 2, b"BYRADIUS": 2, b"BYBOX": 3}
 _SEARCH_OPTIONS = _GEOSEARCH_OPTIONS | _PART_OPTIONS
 _SEARCH_AND_STORE_OPTIONS = _SEARCH_OPTIONS | {b"STOREDIST": 0}
-_REPLAYED_OPTIONS = _SEARCH_AND_STORE_OPTIONS | {b"BYPOLYGON": 1}
 _MIN_VERTICES = 3
+
+
+def _with_polygon(call: Call, options: Options) -> Options:
+    """Add BYPOLYGON while the node emulates Valkey, or replays what such a server has run."""
+    return options | {b"BYPOLYGON": 1} if call.is_replaying or call.emulates_valkey else options
 
 
 def _parse(search: Search, value: SortedSet | None, args: tuple[bytes, ...], options: Options) -> None:
@@ -315,6 +355,8 @@ def _parse(search: Search, value: SortedSet | None, args: tuple[bytes, ...], opt
         if size is None or at + size >= len(args):
             raise CommandError(SYNTAX_ERROR)
         rest = args[at + 1 : at + 1 + size]
+        if search.polygon is not None and arg in _GEOSEARCH_OPTIONS:
+            raise CommandError(SYNTAX_ERROR)
         if arg == b"FROMMEMBER" and not from_place:
             search.center = None if value is None else _place_of_member(value, rest[0])
             search.has_center = from_member = True
@@ -374,9 +416,11 @@ def _parse_box(search: Search, args: Sequence[bytes]) -> None:
 
 def _parse_polygon(search: Search, count: bytes, *args: bytes) -> int:
     """Parse the vertices at the start of `args`, and return the number of their coordinates."""
-    size = 2 * require_integer(count)
-    if not 2 * _MIN_VERTICES <= size <= len(args):
+    if search.polygon is None and (search.has_center or search.radius is not None or search.box):
         raise CommandError(SYNTAX_ERROR)
+    size = 2 * require_integer(count, "ERR invalid number of vertices")
+    if not 2 * _MIN_VERTICES <= size <= len(args):
+        raise CommandError("ERR GEOSEARCH BYPOLYGON must have at least 3 vertices")
     search.polygon = Polygon([parse_place(args[at], args[at + 1]) for at in range(0, size, 2)])
     search.has_center = True
     return size

@@ -7,6 +7,7 @@ from collections.abc import Collection
 
 from shoal.node.commands.call import Call
 from shoal.node.commands.options import SYNTAX_ERROR
+from shoal.node.commands.origins import Origin
 from shoal.node.commands.registry import command
 from shoal.node.commands.sorted_set.negative_zero import stored_zero
 from shoal.node.commands.spec import Arg, Flag, KeyUse, block, key_arg, one_key, one_of, token
@@ -15,7 +16,7 @@ from shoal.node.dataset.types.sorted_sets import SortedSet
 from shoal.node.resp.replies import NULL_ARRAY, CommandError, Reply
 
 _READ = KeyUse.RO | KeyUse.ACCESS
-_WITH_SCORE = token("WITHSCORE", optional=True)
+_WITH_SCORE = token("WITHSCORE", optional=True, origin=Origin(redis="7.2.0"))
 _WITH_SCORE_HISTORY = (("7.2.0", "Accepts `WITHSCORE`."),)
 NOT_A_NUMBER = "ERR resulting score is not a number (NaN)"
 _ADD_OPTIONS = frozenset({b"NX", b"XX", b"GT", b"LT", b"CH", b"INCR"})

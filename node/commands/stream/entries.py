@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from shoal.node.commands.call import Call
 from shoal.node.commands.options import SYNTAX_ERROR
+from shoal.node.commands.origins import Form, Origin
 from shoal.node.commands.registry import command
 from shoal.node.commands.spec import Arg, Flag, KeyUse, block, key_arg, one_key, one_of
 from shoal.node.commands.stream.add_options import (
@@ -18,11 +21,23 @@ from shoal.node.commands.stream.add_options import (
 from shoal.node.commands.stream.producers import producers_of, record, repeat
 from shoal.node.commands.stream.references import KEEPREF, policy_arg, trim_by_policy
 from shoal.node.dataset.algorithms.numbers import require_integer
-from shoal.node.dataset.types.stream_ids import format_id, parse_strict_id
+from shoal.node.dataset.types.stream_ids import INVALID_ID, format_id, parse_strict_id
 from shoal.node.dataset.types.streams import Stream
 from shoal.node.resp.replies import OK, CommandError, Reply
 
 _ZERO = NewId(0, 0)
+
+
+def _find_partial_id(arguments: Sequence[bytes]) -> bytes | None:
+    """Return the ID if it leaves only the sequence number open. It follows the options of Redis 6.2."""
+    words = iter(arguments[1:])
+    for word in words:
+        if word.upper() in (b"MAXLEN", b"MINID", b"LIMIT"):
+            if next(words, None) in (b"=", b"~"):
+                next(words, None)
+        elif word.upper() != b"NOMKSTREAM":
+            return word if word.endswith(b"-*") else None
+    return None
 
 
 @command(
@@ -31,18 +46,20 @@ _ZERO = NewId(0, 0)
     flags=Flag.WRITE | Flag.DENYOOM | Flag.FAST,
     group="stream",
     since="5.0.0",
+    forms=(Form("with an ID such as 5-*", Origin(redis="7.0.0", error=INVALID_ID), _find_partial_id),),
     complexity="O(1), plus O(N) for N entries trimmed.",
     summary="Appends an entry to a stream, with optional trimming.",
     keys=one_key(KeyUse.RW | KeyUse.UPDATE),
     arguments=(
         key_arg(),
         Arg("nomkstream", "pure-token", token="NOMKSTREAM", optional=True, since="6.2.0"),
-        policy_arg(),
+        policy_arg(Origin(redis="8.2.0", error=INVALID_ID)),
         Arg(
             "idmp",
             "oneof",
             optional=True,
             since="8.6.0",
+            origin=Origin(error=INVALID_ID),
             arguments=(Arg("pid", token="IDMPAUTO"), block("idmp", Arg("pid"), Arg("iid"), token="IDMP")),
         ),
         trim_args(optional=True),
@@ -172,7 +189,7 @@ def xdel(call: Call, key: bytes, *ids: bytes) -> Reply:
     complexity="O(N) for N entries deleted, mostly a whole node at a time.",
     summary="Deletes a stream's oldest entries.",
     keys=one_key(KeyUse.RW | KeyUse.DELETE),
-    arguments=(key_arg(), trim_args(policy_arg(), optional=False)),
+    arguments=(key_arg(), trim_args(policy_arg(Origin(redis="8.2.0")), optional=False)),
     tips=("nondeterministic_output",),
     history=(
         ("6.2.0", "Accepts `MINID` and `LIMIT`."),

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from shoal.node.commands.call import Call
 from shoal.node.commands.help import help_command
+from shoal.node.commands.origins import Origin
 from shoal.node.commands.registry import command, container
 from shoal.node.commands.spec import Arg, Flag, KeyUse, key_arg, key_at, one_of
 from shoal.node.commands.stream.deliveries import add_consumer
@@ -16,7 +17,14 @@ from shoal.node.resp.replies import OK, CommandError, Reply, quoted
 _GROUP = (key_arg(), Arg("groupname"))
 _CONSUMER = (*_GROUP, Arg("consumername"))
 _ID = one_of("id", Arg("id"), Arg("new_id", "pure-token", token="$"))
-_ENTRIES_READ = Arg("entries_read", "integer", token="ENTRIESREAD", optional=True)
+_BEFORE_7_0 = "ERR Unknown subcommand or wrong number of arguments for '{subcommand}'. Try XGROUP HELP."
+_ENTRIES_READ = Arg(
+    "entries_read",
+    "integer",
+    token="ENTRIESREAD",
+    optional=True,
+    origin=Origin(redis="7.0.0", error=_BEFORE_7_0),
+)
 _INSERT = (key_at(2, KeyUse.RW | KeyUse.INSERT),)
 _DELETE = (key_at(2, KeyUse.RW | KeyUse.DELETE),)
 NO_KEY = (

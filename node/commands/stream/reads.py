@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from shoal.node.commands.call import Call, KeyWait
+from shoal.node.commands.origins import Form, Origin
 from shoal.node.commands.registry import command
 from shoal.node.commands.spec import Arg, Flag, KeySpec, KeyUse, block, key_arg
 from shoal.node.commands.stream.deliveries import find_group, propagate_nothing_else
@@ -15,7 +18,7 @@ from shoal.node.commands.stream.read_options import (
     key_positions,
     parse_read,
 )
-from shoal.node.dataset.types.stream_ids import format_id
+from shoal.node.dataset.types.stream_ids import INVALID_ID, format_id
 from shoal.node.dataset.types.streams import Stream
 from shoal.node.resp.replies import NO_REPLY, NULL_ARRAY, ByKey, Reply
 
@@ -25,12 +28,22 @@ _STREAMS = block("streams", key_arg(multiple=True), Arg("id", multiple=True), to
 _KEYS = (KeySpec(KeyUse.RO | KeyUse.ACCESS, 1, last=-1, limit=2, keyword=b"STREAMS", search=key_positions),)
 
 
+def _find_last_entry_id(arguments: Sequence[bytes]) -> bytes | None:
+    """The IDs are the second half of what follows STREAMS."""
+    words = [word.upper() for word in arguments]
+    streams = words[words.index(b"STREAMS") + 1 :] if b"STREAMS" in words else []
+    return b"+" if b"+" in streams[len(streams) // 2 :] else None
+
+
 @command(
     "XREAD",
     arity=-4,
     flags=Flag.READONLY | Flag.BLOCKING,
     group="stream",
     since="5.0.0",
+    forms=(
+        Form("with the ID +", Origin(redis="7.4.0", valkey="8.0.0", error=INVALID_ID), _find_last_entry_id),
+    ),
     complexity="O(log(N)+M) per stream, for N entries and M returned.",
     summary="Returns the entries after the given ids in several streams, optionally blocking.",
     keys=_KEYS,
@@ -93,7 +106,7 @@ def _read(call: Call, request: ReadRequest) -> Reply:
         block("group-block", Arg("group"), Arg("consumer"), token="GROUP"),
         _COUNT,
         _BLOCK,
-        Arg("min-idle-time", "integer", token="CLAIM", optional=True),
+        Arg("min-idle-time", "integer", token="CLAIM", optional=True, origin=Origin(redis="8.4.0")),
         Arg("noack", "pure-token", token="NOACK", optional=True),
         _STREAMS,
     ),

@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from shoal.node.commands.call import Call
+from shoal.node.commands.origins import DEFAULT_ORIGIN, Origin
 from shoal.node.commands.spec import Arg, one_of, token
 from shoal.node.dataset.types.stream_ids import format_id
 from shoal.node.dataset.types.streams import Stream, Trim
@@ -18,9 +19,9 @@ _MIN_ID = 1
 """0-1, the lowest id that XSETID takes as the greatest deleted one."""
 
 
-def policy_arg() -> Arg:
+def policy_arg(origin: Origin = DEFAULT_ORIGIN) -> Arg:
     """The three options as COMMAND DOCS shows them."""
-    return one_of("condition", *(token(policy.decode()) for policy in POLICIES), optional=True)
+    return one_of("condition", *(token(policy.decode(), origin=origin) for policy in POLICIES), optional=True)
 
 
 def acknowledge(call: Call, key: bytes, stream: Stream, name: bytes, ids: Sequence[int]) -> None:

@@ -8,6 +8,7 @@ from operator import and_, or_, xor
 
 from shoal.node.commands.call import Call
 from shoal.node.commands.options import SYNTAX_ERROR
+from shoal.node.commands.origins import DEFAULT_ORIGIN, Form, Origin, opt_in
 from shoal.node.commands.registry import command
 from shoal.node.commands.spec import Arg, Flag, KeyUse, block, key_arg, key_at, one_key, one_of, token
 from shoal.node.commands.string.ranges import to_padded
@@ -80,6 +81,7 @@ def getbit(call: Call, key: bytes, offset: bytes) -> Reply:
     flags=Flag.READONLY,
     group="bitmap",
     since="2.6.0",
+    forms=(Form("without an end", opt_in("8.0.0"), lambda words: words[1] if len(words) == 2 else None),),
     complexity="O(N) for N bytes.",
     summary="Returns how many bits are set in a string or a range of it.",
     keys=READ,
@@ -87,6 +89,8 @@ def getbit(call: Call, key: bytes, offset: bytes) -> Reply:
     history=UNIT_HISTORY,
 )
 def bitcount(call: Call, key: bytes, *args: bytes) -> Reply:
+    if len(args) == 1 and call.emulates_valkey:
+        args = (args[0], b"-1")
     if len(args) not in (0, 2, 3):
         raise CommandError(SYNTAX_ERROR)
     start, end = (require_integer(args[0]), require_integer(args[1])) if args else (0, -1)
@@ -179,6 +183,10 @@ OF_FIRST_AND_OTHERS = frozenset({b"DIFF", b"DIFF1", b"ANDOR"})
 SINCE_8_2 = OF_FIRST_AND_OTHERS | {b"ONE"}
 
 
+def _operation_arg(name: bytes) -> Arg:
+    return token(name.decode(), origin=Origin(redis="8.2.0") if name in SINCE_8_2 else DEFAULT_ORIGIN)
+
+
 @command(
     "BITOP",
     arity=-4,
@@ -189,7 +197,7 @@ SINCE_8_2 = OF_FIRST_AND_OTHERS | {b"ONE"}
     summary="Stores a bitwise combination of strings, padding shorter ones with zeros.",
     keys=(key_at(2, KeyUse.OW | KeyUse.UPDATE), key_at(3, KeyUse.RO | KeyUse.ACCESS, last=-1)),
     arguments=(
-        one_of("operation", *(token(name.decode()) for name in COMBINATIONS)),
+        one_of("operation", *map(_operation_arg, COMBINATIONS)),
         key_arg("destkey"),
         key_arg(spec=1, multiple=True),
     ),

@@ -10,6 +10,7 @@ from shoal.node.commands.call import Call
 from shoal.node.commands.conditions import Condition
 from shoal.node.commands.generic.expiry import has_passed
 from shoal.node.commands.options import SYNTAX_ERROR, UNITS, absolute_expiry, expiration_args
+from shoal.node.commands.origins import ONLY_VALKEY
 from shoal.node.commands.registry import command
 from shoal.node.commands.spec import Arg, Flag, KeyUse, key_arg, one_key, one_of, token
 from shoal.node.commands.string.write_back import write_back
@@ -173,7 +174,14 @@ def _parse(args: Sequence[bytes]) -> Increment:
     keys=one_key(KeyUse.RW | KeyUse.ACCESS | KeyUse.UPDATE),
     arguments=(
         key_arg(),
-        one_of("condition", token("NX"), token("XX"), optional=True, since="9.2.0"),
+        Arg(
+            "condition",
+            "oneof",
+            optional=True,
+            since="9.2.0",
+            origin=ONLY_VALKEY,
+            arguments=(token("NX"), token("XX")),
+        ),
         one_of(
             "increment",
             Arg("float", "double", token="BYFLOAT"),

@@ -11,6 +11,7 @@ from shoal.node.commands.conditions import (
     comparison_args,
     string_digest,
 )
+from shoal.node.commands.origins import ONLY_VALKEY
 from shoal.node.commands.registry import command
 from shoal.node.commands.spec import Arg, Flag, KeyUse, key_arg, one_key, one_of
 from shoal.node.resp.replies import CommandError, Reply
@@ -71,6 +72,7 @@ def delex(call: Call, key: bytes, *condition: bytes) -> Reply:
     flags=Flag.WRITE | Flag.FAST,
     group="string",
     since="9.0.0",
+    origin=ONLY_VALKEY,
     complexity="O(N) for N bytes of the string.",
     summary="Deletes a key if it holds the given string.",
     keys=one_key(KeyUse.RM | KeyUse.DELETE),

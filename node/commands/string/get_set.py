@@ -15,6 +15,7 @@ from shoal.node.commands.options import (
     expiration_args,
     parse_string_options,
 )
+from shoal.node.commands.origins import Form, Origin
 from shoal.node.commands.registry import command
 from shoal.node.commands.spec import (
     Arg,
@@ -79,12 +80,18 @@ def _use_by_set(argv: Sequence[bytes]) -> KeyUse:
     return KeyUse.OW | KeyUse.UPDATE
 
 
+def _find_nx_with_get(arguments: Sequence[bytes]) -> bytes | None:
+    """The servers that lack this form have only numbers as operands, so any such word is an option."""
+    return b"GET" if {b"NX", b"GET"} <= set(map(bytes.upper, arguments[2:])) else None
+
+
 @command(
     "SET",
     arity=-3,
     flags=Flag.WRITE | Flag.DENYOOM,
     group="string",
     since="1.0.0",
+    forms=(Form("with both NX and GET", Origin(redis="7.0.0"), _find_nx_with_get),),
     complexity="O(1)",
     summary="Stores a string under a key, with an optional condition and expiry.",
     keys=one_key(KeyUse.RW | KeyUse.ACCESS | KeyUse.UPDATE | KeyUse.VARIABLE_FLAGS, used_as=_use_by_set),
@@ -92,7 +99,12 @@ def _use_by_set(argv: Sequence[bytes]) -> KeyUse:
         key_arg(),
         VALUE,
         one_of(
-            "condition", token("NX"), token("XX"), *comparison_args("8.4.0"), optional=True, since="2.6.12"
+            "condition",
+            token("NX"),
+            token("XX"),
+            *comparison_args("8.4.0", Origin(valkey="8.1.0")),
+            optional=True,
+            since="2.6.12",
         ),
         token("GET", optional=True, since="6.2.0"),
         expiration_args(token("KEEPTTL", since="6.0.0"), relative_since="2.6.12", absolute_since="6.2.0"),

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from shoal.node.commands.call import Call
 from shoal.node.commands.options import UNITS, expiration_args, parse_string_options
+from shoal.node.commands.origins import Origin
 from shoal.node.commands.registry import command
 from shoal.node.commands.spec import Arg, Flag, KeySpec, KeyUse, block, key_arg, one_of, token
 from shoal.node.commands.string.get_set import VALUE
@@ -20,6 +21,7 @@ MOST_KEYS = (1 << 31) - 1
     flags=Flag.WRITE | Flag.DENYOOM,
     group="string",
     since="8.4.0",
+    origin=Origin(valkey="9.1.0"),
     complexity="O(N) for N keys.",
     summary="Stores several strings, with an optional condition and a shared expiry.",
     keys=(KeySpec(KeyUse.OW | KeyUse.UPDATE, 1, count_at=0, first_key=1, step=2),),

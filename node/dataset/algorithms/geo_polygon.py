@@ -1,4 +1,4 @@
-"""The area of Valkey's GEOSEARCHSTORE BYPOLYGON, which Valkey propagates as it was typed."""
+"""The area of Valkey's GEOSEARCH BYPOLYGON. Its GEOSEARCHSTORE is propagated as it was typed."""
 
 from __future__ import annotations
 

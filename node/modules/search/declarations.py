@@ -113,12 +113,12 @@ _BY_MATCHES = "O(N) for N documents that the most selective part of the query ma
 
 def _declare(
     name: str, arity: int, flags: Flag, function: str, complexity: str, summary: str, permission_of: str = "",
-    *, keys: Any = None,
+    *, keys: Any = None, since: str = "8.0.0",
 ) -> None:  # fmt: skip
     module, _, handler = function.rpartition(".")
     command(
         name, arity=arity, flags=flags, keys=(keys,) if keys else (), group="module", acl={"search"},
-        since="8.0.0", complexity=complexity, summary=summary, internal=bool(permission_of),
+        since=since, complexity=complexity, summary=summary, internal=bool(permission_of),
         permission_of=permission_of, runs_on=None if keys or permission_of else RunsOn.ANY_SHARD,
     )(lazy(f"{_PACKAGE}.{module}", handler))  # fmt: skip
 
@@ -146,7 +146,7 @@ _declare("FT.SEARCH", -2, _READ, "commands.ft_search", _BY_MATCHES, "Returns doc
 _declare("FT.AGGREGATE", -2, _READ, "commands.ft_aggregate", _BY_MATCHES,
          "Groups, transforms and sorts the documents that match a query.")
 _declare("FT.HYBRID", -2, _READ, "hybrid.running.ft_hybrid", "That of its text query and its vector search.",
-         "Fuses the best matches of a text query and a vector search.")
+         "Fuses the best matches of a text query and a vector search.", since="8.4.0")
 _declare("FT.CURSOR", -4, _READ, "rows.paging.ft_cursor", "O(N) for N rows.",
          "Reads further rows of an aggregation, or discards them.")
 _declare("FT.PROFILE", -5, _READ, "profiling.ft_profile", _BY_MATCHES, "Runs a query, and reports its time.")

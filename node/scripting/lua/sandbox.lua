@@ -91,7 +91,9 @@ local libraries = {
 for name, library in next, libraries do
     shared[name] = tables.readonly(library)
 end
-shared.server = shared.redis -- Valkey's name for it
+if not host.is_redis then
+    shared.server = shared.redis -- Valkey's name for it
+end
 for name in ("assert error gcinfo ipairs rawequal select tonumber tostring type _VERSION"):gmatch("%S+") do
     shared[name] = _G[name]
 end

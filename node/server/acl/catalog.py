@@ -141,9 +141,9 @@ class Catalog:
         entry = self._by_name.get(spec.permission_of or spec.full_name)
         return entry.bit if entry is not None else 0
 
-    def in_category(self, name: str) -> list[str]:
-        """The names of a category's commands."""
-        members = self.categories[name].members
+    def in_category(self, name: str, among: int = EVERY_COMMAND) -> list[str]:
+        """The names of a category's commands, if their bits are in `among`."""
+        members = self.categories[name].members & among
         return [entry.name for entry in self if entry.bit & members]
 
 

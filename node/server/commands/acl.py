@@ -6,6 +6,7 @@ from functools import partial
 
 from shoal.cluster.effects import Level, LogLine
 from shoal.node.commands.help import help_command
+from shoal.node.commands.origins import Form, Origin
 from shoal.node.commands.registry import command, container
 from shoal.node.commands.spec import Arg, Flag, RunsOn
 from shoal.node.dataset.algorithms.numbers import require_integer
@@ -20,6 +21,11 @@ PASSWORD_MAX_BITS = 4096
 
 _COMMON = Flag.NOSCRIPT | Flag.LOADING | Flag.STALE
 _ADMIN = Flag.ADMIN | _COMMON
+_SELECTORS = Form(
+    "with selectors or key permissions",
+    Origin(redis="7.0.0", error="ERR Error in ACL SETUSER modifier '{word}': Syntax error"),
+    lambda arguments: next((rule for rule in arguments[1:] if rule.startswith((b"(", b"%"))), None),
+)
 _NO_FILE = (
     "ERR This Redis instance is not configured to use an ACL file. You may want to specify users via the ACL"
     " SETUSER command and then issue a CONFIG REWRITE (assuming you have a Redis configuration file set) in"
@@ -48,6 +54,7 @@ help_command("ACL", since="6.0.0")
     flags=_ADMIN,
     group="server",
     since="6.0.0",
+    forms=(_SELECTORS,),
     complexity="O(N) for N given rules.",
     summary="Applies rules to a user, creating the user if necessary.",
     history=(
@@ -201,15 +208,26 @@ def acl_dryrun(session: ServerSession, name: bytes, *line: bytes) -> Reply:
     runs_on=RunsOn.ENTRY,
 )
 def acl_cat(session: ServerSession, *category: bytes) -> Reply:
-    catalog = session.server.acl.catalog
+    members = _categories(session)
     if not category:
-        return [name.encode() for name in catalog.categories]
+        return [name.encode() for name in members]
     if len(category) > 1:
         raise bad_arguments("CAT")
     name = category[0].lower().decode("latin-1")
-    if name not in catalog.categories:
+    if name not in members:
         raise CommandError(b"ERR Unknown category '%b'" % category[0][:128])
-    return [command_name.encode() for command_name in catalog.in_category(name)]
+    listed = session.server.acl.catalog.in_category(name, members[name])
+    return [command_name.encode() for command_name in listed]
+
+
+def _categories(session: ServerSession) -> dict[str, int]:
+    """Return the bits of each category's commands, without those that the emulated server lacks."""
+    catalog, emulation = session.server.acl.catalog, session.emulation
+    if emulation is None:
+        return {name: category.members for name, category in catalog.categories.items()}
+    offered = sum(entry.bit for entry in catalog if emulation.has(entry.spec))
+    members = {name: category.members & offered for name, category in catalog.categories.items()}
+    return {name: bits for name, bits in members.items() if bits}
 
 
 @command(

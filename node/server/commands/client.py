@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from shoal.node.commands.help import help_command
+from shoal.node.commands.origins import ONLY_VALKEY, Origin, opt_in
 from shoal.node.commands.registry import command, container
 from shoal.node.commands.spec import Arg, Flag, Merged, RunsOn, one_of, token
 from shoal.node.commands.timeouts import parse_timeout_ms
 from shoal.node.dataset.algorithms.numbers import parse_integer
 from shoal.node.resp.replies import NO_REPLY, OK, CommandError, Reply, Verbatim
+from shoal.node.server.clients.client_filters import KILL_FILTERS, LIST_FILTERS, ClientTest, parse_filters
 from shoal.node.server.clients.client_list import (
     SYNTAX_ERROR,
     UNBLOCKED,
@@ -24,6 +28,7 @@ from shoal.node.server.state.session import Session
 
 COMMON = Flag.NOSCRIPT | Flag.LOADING | Flag.STALE
 _ADMIN = Flag.ADMIN | COMMON
+_PRIMARY = token("PRIMARY", origin=opt_in("8.0.0", error="ERR Unknown client type '{word}'"))
 _ON_OFF = one_of("enabled", token("ON"), token("OFF"))
 
 container(
@@ -80,9 +85,10 @@ def client_info(session: ServerSession) -> Reply:
             token="TYPE",
             optional=True,
             since="5.0.0",
-            arguments=(token("NORMAL"), token("MASTER"), token("REPLICA"), token("PUBSUB")),
+            arguments=(token("NORMAL"), token("MASTER"), token("REPLICA"), token("PUBSUB"), _PRIMARY),
         ),
         Arg("client-id", "integer", token="ID", optional=True, multiple=True, since="6.2.0"),
+        *LIST_FILTERS,
     ),
     history=(
         ("2.8.12", "Returns each client's unique id."),
@@ -102,7 +108,10 @@ def client_info(session: ServerSession) -> Reply:
 def client_list(session: ServerSession, *options: bytes) -> Reply:
     by_id = {at: each for at, each in visible_clients(session).items() if not each.closing or each is session}
     numbers = list(by_id)
-    if options:
+    if _has_valkey_filters(session):
+        matches = parse_filters(options, session, session.server.acl.users, skips_caller=False)
+        numbers = [number for number in numbers if matches(number, by_id[number])]
+    elif options:
         keyword = options[0].lower()
         if keyword == b"type" and len(options) == 2:
             wanted = checked_type(options[1])
@@ -114,6 +123,19 @@ def client_list(session: ServerSession, *options: bytes) -> Reply:
     asking = (b"CLIENT", b"LIST", *options)
     lines = [describe(by_id[at], *(asking if by_id[at] is session else ()), shown_id=at) for at in numbers]
     return Verbatim(b"".join(line + b"\n" for line in lines))
+
+
+def _has_valkey_filters(session: ServerSession) -> bool:
+    emulation = session.server.gates.emulation
+    return emulation is not None and emulation.release.is_valkey_since(8, 1)
+
+
+def _kill_test(session: ServerSession, filters: Sequence[bytes]) -> ClientTest:
+    users = session.server.acl.users
+    if _has_valkey_filters(session):
+        return parse_filters(filters, session, users, skips_caller=True)
+    wanted = parse_kill_filter(filters, users)
+    return lambda number, client: wanted.matches(number, client, session)
 
 
 def visible_clients(session: ServerSession) -> dict[int, Session]:
@@ -162,6 +184,7 @@ def _client_id(text: bytes) -> int:
                             token("SLAVE"),
                             token("REPLICA", since="5.0.0"),
                             token("PUBSUB"),
+                            _PRIMARY,
                         ),
                     ),
                     Arg("username", token="USER", optional=True),
@@ -174,7 +197,15 @@ def _client_id(text: bytes) -> int:
                         optional=True,
                         arguments=(token("YES"), token("NO")),
                     ),
-                    Arg("maxage", "integer", token="MAXAGE", optional=True, since="7.4.0"),
+                    Arg(
+                        "maxage",
+                        "integer",
+                        token="MAXAGE",
+                        optional=True,
+                        since="7.4.0",
+                        origin=Origin(valkey="8.0.0"),
+                    ),
+                    *KILL_FILTERS,
                 ),
             ),
         ),
@@ -193,9 +224,9 @@ def _client_id(text: bytes) -> int:
 def client_kill(session: ServerSession, *args: bytes) -> Reply:
     is_old_style = len(args) == 1
     filters = (b"ADDR", args[0], b"SKIPME", b"no") if is_old_style else args
-    wanted = parse_kill_filter(filters, session.server.acl.users)
+    matches = _kill_test(session, filters)
     primary_link = session.server.replication.primary_link
-    victims = [each for at, each in visible_clients(session).items() if wanted.matches(at, each, session)]
+    victims = [each for at, each in visible_clients(session).items() if matches(at, each)]
     for victim in victims:
         if victim is session:
             session.close_after_reply()
@@ -360,6 +391,7 @@ def client_no_evict(session: ServerSession, switch: bytes) -> Reply:
     flags=COMMON | Flag.ALLOW_BUSY,
     group="connection",
     since="8.0.0",
+    origin=ONLY_VALKEY,
     complexity="O(1)",
     summary="Says what this client understands, such as the redirects of a replica.",
     arguments=(Arg("capability", multiple=True),),

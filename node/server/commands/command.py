@@ -150,7 +150,7 @@ def command_list(session: ServerSession, *options: bytes) -> Reply:
     runs_on=RunsOn.ANY_NODE,
 )
 def command_getkeys(session: ServerSession, *argv: bytes) -> Reply:
-    return [key for key, _ in _keys(argv)]
+    return [key for key, _ in _keys(session, argv)]
 
 
 @command(
@@ -166,7 +166,10 @@ def command_getkeys(session: ServerSession, *argv: bytes) -> Reply:
     runs_on=RunsOn.ANY_NODE,
 )
 def command_getkeysandflags(session: ServerSession, *argv: bytes) -> Reply:
-    return [[key, SetReply([Status(name.encode()) for name in use_names(use)])] for key, use in _keys(argv)]
+    return [
+        [key, SetReply([Status(name.encode()) for name in use_names(use)])]
+        for key, use in _keys(session, argv)
+    ]
 
 
 def _all_infos(commands: Mapping[bytes, CommandSpec] = COMMANDS) -> Reply:
@@ -181,14 +184,21 @@ def _fixed(session: ServerSession, describe: Callable[..., Reply]) -> Reply:
     """Describing all commands takes milliseconds, and clients ask when they connect. Sentinel has few."""
     if session.is_on_sentinel_port:
         return describe(_commands(session))
+    if session.emulation is not None:
+        return session.emulation.fixed_reply(describe)
     return session.server.table.fixed_reply(describe)
 
 
+def _declared(session: ServerSession) -> Mapping[bytes, CommandSpec]:
+    return COMMANDS if session.emulation is None else session.emulation.commands
+
+
 def _commands(session: ServerSession) -> Mapping[bytes, CommandSpec]:
+    commands = _declared(session)
     if not session.is_on_sentinel_port:
-        return COMMANDS
+        return commands
     offered = {}
-    for name, spec in COMMANDS.items():
+    for name, spec in commands.items():
         children = {child: sub for child, sub in spec.subcommands.items() if is_sentinel_command(sub.name)}
         if children or is_sentinel_command(spec.name):
             offered[name] = replace(spec, subcommands=children)
@@ -208,9 +218,9 @@ def _with_subcommands(session: ServerSession) -> Iterator[CommandSpec]:
         yield from spec.subcommands.values()
 
 
-def _keys(argv: tuple[bytes, ...]) -> list[tuple[bytes, KeyUse]]:
+def _keys(session: ServerSession, argv: tuple[bytes, ...]) -> list[tuple[bytes, KeyUse]]:
     """Return a command's keys with their uses. Raises CommandError if the command is invalid."""
-    spec = COMMANDS.get(argv[0].lower())
+    spec = _declared(session).get(argv[0].lower())
     if spec is not None and spec.subcommands and len(argv) > 1:
         spec = spec.subcommands.get(argv[1].lower())
     if spec is None:

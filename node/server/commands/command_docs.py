@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from functools import cache
 
 from shoal.node.commands.registry import plug_in_name
-from shoal.node.commands.spec import NOWHERE_FIXED, Arg, CommandSpec, Flag, KeySpec, KeyUse
+from shoal.node.commands.spec import NOWHERE_FIXED, Arg, CommandSpec, Flag, KeySpec, KeyUse, documented
 from shoal.node.resp.replies import Reply, SetReply, Status
 from shoal.node.server.acl.catalog import listed_categories
 
@@ -93,7 +93,7 @@ def command_docs(spec: CommandSpec) -> dict[bytes, Reply]:
     if spec.history:
         docs[b"history"] = SetReply([[since.encode(), what.encode()] for since, what in spec.history])
     if spec.arguments:
-        docs[b"arguments"] = [_argument(argument) for argument in spec.arguments]
+        docs[b"arguments"] = [_argument(argument) for argument in documented(spec.arguments)]
     if spec.subcommands:
         docs[b"subcommands"] = {
             child.full_name.encode(): command_docs(child) for child in spec.subcommands.values()
@@ -144,5 +144,5 @@ def _argument(argument: Arg) -> Reply:
     if flags:
         shown[b"flags"] = _names(flags)
     if argument.arguments:
-        shown[b"arguments"] = [_argument(part) for part in argument.arguments]
+        shown[b"arguments"] = [_argument(part) for part in documented(argument.arguments)]
     return shown

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 from shoal.cluster.effects import Level, LogLine
 from shoal.cluster.events import LayoutRewritten, LayoutSet
 from shoal.node.commands.help import help_command
+from shoal.node.commands.origins import Form, Origin, beyond
 from shoal.node.commands.registry import command, container
 from shoal.node.commands.spec import Arg, Flag, Merged, RunsOn, block
 from shoal.node.dataset.algorithms.glob import compile_glob
@@ -24,6 +25,10 @@ if TYPE_CHECKING:
     from shoal.node.server.cluster.shared_state.store import WriteBatch
 
 _ADMIN = Flag.ADMIN | Flag.NOSCRIPT | Flag.LOADING | Flag.STALE
+_SEVERAL = Origin(
+    redis="7.0.0",
+    error="ERR Unknown subcommand or wrong number of arguments for '{subcommand}'. Try CONFIG HELP.",
+)
 
 container(
     "CONFIG",
@@ -40,6 +45,7 @@ help_command("CONFIG", since="5.0.0")
     flags=_ADMIN,
     group="server",
     since="2.0.0",
+    forms=(Form("with several patterns", _SEVERAL, beyond(1)),),
     complexity="O(N) for N given directives.",
     summary="Returns the directives whose names match any of the patterns, with their values.",
     history=(("7.0.0", "Accepts more than one pattern."),),
@@ -68,6 +74,7 @@ def config_get(session: ServerSession, *patterns: bytes) -> Reply:
     flags=_ADMIN,
     group="server",
     since="2.0.0",
+    forms=(Form("with several directives", _SEVERAL, beyond(2)),),
     complexity="O(N) for N given directives.",
     summary="Changes one or more directives atomically.",
     history=(("7.0.0", "Accepts more than one directive."),),

@@ -14,6 +14,7 @@ from shoal.node.server.acl.users import DEFAULT
 from shoal.node.server.commands.module import loaded_modules
 from shoal.node.server.config.versions import REDIS_VERSION
 from shoal.node.server.server_session import ServerSession
+from shoal.support.releases import Release
 
 NO_PASSWORD_SET = (
     "ERR AUTH <password> called without any password configured for the default user. "
@@ -154,15 +155,24 @@ def hello(session: ServerSession, *args: bytes) -> Reply:
         b"proto": resp,
         b"id": session.id,
     }
+    emulation = session.emulation
+    if emulation is not None:
+        reply |= _identity(emulation.release)
     if session.is_on_sentinel_port:
         return {**reply, b"mode": b"sentinel", b"modules": []}
     hides_cluster = session.is_plain or session.is_on_primary_endpoint
     reply[b"mode"] = b"standalone" if server.cluster is None or hides_cluster else b"cluster"
     reply[b"role"] = b"master" if session.is_plain else server.role_name
-    reply[b"modules"] = server.table.fixed_reply(loaded_modules)
+    reply[b"modules"] = loaded_modules(emulation) if emulation else server.table.fixed_reply(loaded_modules)
     if server.config.availability_zone:
         reply[b"availability_zone"] = safe_zone(server.config.availability_zone).encode()
     return reply
+
+
+def _identity(release: Release) -> dict[bytes, Reply]:
+    if release.is_rebranded:
+        return {b"server": release.product.encode(), b"version": release.version.encode()}
+    return {b"version": release.redis_version.encode()}
 
 
 def _hello_options(session: ServerSession, args: tuple[bytes, ...]) -> bytes | None:

@@ -7,6 +7,7 @@ from shoal.node.commands.help import help_command
 from shoal.node.commands.registry import PLUG_IN_VERSIONS, PLUG_INS, command, container
 from shoal.node.commands.spec import Arg, Flag, RunsOn
 from shoal.node.resp.replies import CommandError, Reply
+from shoal.node.server.emulation.emulation import Emulation
 from shoal.node.server.server_session import ServerSession
 
 _ADMIN = Flag.ADMIN | Flag.NOSCRIPT
@@ -22,11 +23,12 @@ container(
 help_command("MODULE", since="5.0.0")
 
 
-def loaded_modules() -> list[Reply]:
+def loaded_modules(emulation: Emulation | None = None) -> list[Reply]:
     """Describe the loaded plug-ins for MODULE LIST and HELLO."""
     return [
         {b"name": name.encode(), b"ver": PLUG_IN_VERSIONS.get(name, 1), b"path": path.encode(), b"args": []}
         for name, path in PLUG_INS.items()
+        if emulation is None or emulation.has_module(name)
     ]
 
 
@@ -42,7 +44,7 @@ def loaded_modules() -> list[Reply]:
     runs_on=RunsOn.ANY_SHARD,
 )
 def module_list(session: ServerSession) -> Reply:
-    return loaded_modules()
+    return loaded_modules(session.emulation)
 
 
 @command(

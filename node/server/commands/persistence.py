@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from shoal.node.commands.origins import ONLY_VALKEY
 from shoal.node.commands.registry import command
 from shoal.node.commands.spec import Flag, Merged, RunsOn, one_of, token
 from shoal.node.resp.replies import NO_REPLY, CommandError, Reply, Status
@@ -47,7 +48,12 @@ def save(session: ServerSession) -> Reply:
     complexity="O(1)",
     summary="Starts writing a snapshot in the background, or cancels that.",
     arguments=(
-        one_of("operation", token("SCHEDULE", since="3.2.2"), token("CANCEL", since="8.1.0"), optional=True),
+        one_of(
+            "operation",
+            token("SCHEDULE", since="3.2.2"),
+            token("CANCEL", since="8.1.0", origin=ONLY_VALKEY),
+            optional=True,
+        ),
     ),
     history=(("3.2.2", "Accepts `SCHEDULE`."), ("8.1.0", "Accepts `CANCEL`.")),
     runs_on=RunsOn.ALL_SHARDS,

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from functools import partial
 
 from shoal.node.commands.help import help_command
+from shoal.node.commands.origins import ONLY_VALKEY, Form, Origin
 from shoal.node.commands.registry import command, container
 from shoal.node.commands.spec import Arg, Flag, KeyUse, Merged, RunsOn, counted_keys, key_arg, one_of, token
 from shoal.node.dataset.algorithms.numbers import require_integer
@@ -26,6 +27,12 @@ _COMPLEXITY = "Varies with the script."
 _DIGEST_LENGTH = 40
 _SMALL_COUNTS = {b"%d" % count: count for count in range(64)}
 _NO_SCRIPT = "NOSCRIPT No matching script. Please use EVAL."
+_NO_SHEBANG = "ERR Error compiling script (new function): user_script:1: unexpected symbol near '#'"
+_SHEBANG = Form(
+    "with a shebang",
+    Origin(redis="7.0.0", error=_NO_SHEBANG),
+    lambda arguments: b"#!" if arguments[0].startswith(b"#!") else None,
+)
 
 
 @command(
@@ -34,6 +41,7 @@ _NO_SCRIPT = "NOSCRIPT No matching script. Please use EVAL."
     flags=_FLAGS,
     group="scripting",
     since="2.6.0",
+    forms=(_SHEBANG,),
     complexity=_COMPLEXITY,
     keys=_KEYS,
     arguments=(Arg("script"), *_REST),
@@ -159,6 +167,7 @@ help_command("SCRIPT", since="5.0.0")
     flags=Flag.NOSCRIPT | Flag.STALE,
     group="scripting",
     since="2.6.0",
+    forms=(_SHEBANG,),
     complexity="O(N) for a script of N bytes.",
     tips=("request_policy:all_nodes", "response_policy:all_succeeded"),
     arguments=(Arg("script"),),
@@ -197,6 +206,7 @@ def script_exists(session: ServerSession, *digests: bytes) -> Reply:
     flags=Flag.NOSCRIPT | Flag.STALE,
     group="scripting",
     since="8.0.0",
+    origin=ONLY_VALKEY,
     complexity="O(1)",
     arguments=(Arg("sha1"),),
     summary="Returns the source of a cached script.",

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from shoal import __version__
+from shoal.node.commands.origins import ONLY_VALKEY
 from shoal.node.commands.registry import command
 from shoal.node.commands.spec import Arg, Flag, Merged, RunsOn, one_of, token
 from shoal.node.resp.replies import NO_REPLY, OK, CommandError, Reply, Verbatim
@@ -35,8 +36,8 @@ POND = """\
         token("NOW", optional=True, since="7.0.0"),
         token("FORCE", optional=True, since="7.0.0"),
         token("ABORT", optional=True, since="7.0.0"),
-        token("SAFE", optional=True, since="9.0.0"),
-        token("FAILOVER", optional=True, since="9.0.0"),
+        token("SAFE", optional=True, since="9.0.0", origin=ONLY_VALKEY),
+        token("FAILOVER", optional=True, since="9.0.0", origin=ONLY_VALKEY),
     ),
     runs_on=RunsOn.USUAL_PORT,
 )

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from shoal.node.commands.conditions import Condition
+from shoal.node.commands.origins import ONLY_VALKEY
 from shoal.node.commands.registry import command
 from shoal.node.commands.spec import (
     NOWHERE_FIXED,
@@ -96,7 +97,15 @@ def _conditions_hold(session: ServerSession, argv: Sequence[bytes]) -> bool:
     summary="Runs the queued commands atomically, unless a watched key changed or a condition fails.",
     keys=(KeySpec(KeyUse.RO | KeyUse.ACCESS, NOWHERE_FIXED, search=condition_keys),),
     arguments=(
-        Arg("condition", "oneof", optional=True, multiple=True, since="9.2.0", arguments=_CONDITIONS),
+        Arg(
+            "condition",
+            "oneof",
+            optional=True,
+            multiple=True,
+            since="9.2.0",
+            origin=ONLY_VALKEY,
+            arguments=_CONDITIONS,
+        ),
     ),
     history=(("9.2.0", "Accepts `IFEQ`, `IFNE`, `NX` and `XX`."),),
 )
@@ -135,12 +144,14 @@ def _run_queued(given: tuple[ServerSession, Transaction]) -> Reply:
 
 def _run_one(session: ServerSession, entry: CommandEntry, argv: Arguments) -> Reply:
     server = session.server
-    if session.restricted:
-        try:
+    try:
+        if session.restricted:
             server.acl.check_queued(session, entry.spec, argv)
-        except CommandError as error:
-            server.statistics.count_error(error)
-            return error
+        if server.gates.emulation is not None and session.is_application:
+            server.gates.emulation.check_options(entry.spec, argv)
+    except CommandError as error:
+        server.statistics.count_error(error)
+        return error
     return server.runner.run(session, entry, argv)
 
 

@@ -53,6 +53,7 @@ def _info(server: Server) -> Iterator[Metric]:
         for field, name in fields.items():
             if field in info:
                 yield new_metric(name, f"The INFO field {field}.").add(_number(info[field]))
+    info.setdefault("redis_mode", info.get("server_mode", ""))  # its name while the node emulates Valkey
     labels = {field: info[field] for field in names.INSTANCE_LABELS}
     yield _gauge("instance_info", "The node's identity and role.").add(1, **labels)
     writer_start = _gauge("latest_fork_seconds", "The time it took to start the last snapshot writer.")

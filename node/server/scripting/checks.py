@@ -48,6 +48,8 @@ class ScriptChecks:
 
     def check_call(self, run: ScriptRun, entry: CommandEntry, argv: Sequence[bytes]) -> None:
         """Raise CommandError if the script may not run this command."""
+        if self._gates.emulation is not None and run.caller.is_application:
+            self._gates.emulation.check_name(entry.spec, argv, in_script=True)  # it precedes the arity
         if not entry.min_args <= len(argv) <= entry.max_args:
             raise CommandError(WRONG_ARITY)
         if not entry.runs_in_scripts and not self.may_run_any_command:
@@ -68,6 +70,11 @@ class ScriptChecks:
 
     def _error(self, gate: Gate, text: str) -> CommandError:
         return CommandError(str(gate.refusal if text is SAME else text).format(gates=self._gates))
+
+    def check_emulated_options(self, run: ScriptRun, entry: CommandEntry, argv: Sequence[bytes]) -> None:
+        assert self._gates.emulation is not None
+        if run.caller.is_application:
+            self._gates.emulation.check_options(entry.spec, argv, in_script=True)
 
     def check_acl(self, run: ScriptRun, entry: CommandEntry, argv: Sequence[bytes]) -> None:
         self._acl.check_in_script(run.caller, entry.spec, argv)

@@ -17,6 +17,7 @@ from shoal.node.server.scripting.demotion import KILLED_BY_FAILOVER
 from shoal.node.server.scripting.script_run import ScriptRun
 from shoal.node.server.scripting.suspension import Suspension
 from shoal.node.server.state.context import ServerContext
+from shoal.support.releases import version_number
 
 if TYPE_CHECKING:
     from shoal.node.scripting.interpreter import Bridge, Interpreter
@@ -52,10 +53,13 @@ class ScriptApi:
         except (ImportError, OSError) as error:
             text = f"ERR cannot load the code of Lua, which scripts need (the Python package lupa): {error}"
             raise CommandError(text) from None
-        major, minor, patch = map(int, REDIS_VERSION.split("."))
-        number = major << 16 | minor << 8 | patch
+        emulation = self._context.gates.emulation
+        release = None if emulation is None else emulation.release
+        version = REDIS_VERSION if release is None else release.redis_version
         deprecated = self._context.config.lua_enable_deprecated_api
-        return Interpreter(SOURCES, self, REDIS_VERSION, number, deprecated_api=deprecated)
+        return Interpreter(
+            SOURCES, self, version, version_number(version), deprecated_api=deprecated, release=release
+        )
 
     @property
     def debugger(self) -> ScriptDebugger | None:

@@ -72,6 +72,10 @@ class CommandTable:
             self._fixed_replies[describe] = Encodable(cache(lambda protocol: encode(describe(), protocol)))
         return self._fixed_replies[describe]
 
+    def has_name(self, name: bytes) -> bool:
+        """Whether a command or a container has this name."""
+        return name.lower() in self.entries or name.lower() in self.subcommands
+
     def knows(self, argv: Arguments) -> bool:
         """Whether there is such a command, whatever its arguments."""
         return self.look_up(argv) is not None

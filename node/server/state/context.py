@@ -16,6 +16,7 @@ from shoal.cluster.state.history import Kind, Note, Tag
 from shoal.node.dataset.keyspace import Keyspace
 from shoal.node.dataset.types.compact_encodings import EncodingLimits
 from shoal.node.server.config.config import Config
+from shoal.node.server.emulation.emulation import Emulation
 from shoal.node.server.state.active_clients import ActiveClients
 from shoal.node.server.state.disk_watch import DiskWatch
 from shoal.node.server.state.effects import CloseSession, ServerEffect
@@ -25,6 +26,7 @@ from shoal.node.server.state.keys_in_doubt import KeysInDoubt
 from shoal.node.server.state.remembered_pops import RememberedPops
 from shoal.node.server.state.session import Session
 from shoal.node.server.state.statistics import Statistics
+from shoal.support.releases import find_release
 
 if TYPE_CHECKING:
     from shoal.cluster.machine import ClusterMachine
@@ -74,6 +76,9 @@ class ServerContext:
         """The records of slot migrations that a replica has at the current offset. The journal sets this."""
         self.encoding_limits = EncodingLimits()
         self.gates = Gates(gates, config, self.keyspace)
+        if config.emulate:
+            release = find_release(config.emulate)
+            self.gates.emulation = Emulation(release, lambda text: self.log(Level.NOTICE, text))
         self.statistics = Statistics()
         self.disk_watch = DiskWatch()
         self.cluster: ClusterMachine | None = None

@@ -14,6 +14,7 @@ from shoal.node.dataset.keyspace import Keyspace
 from shoal.node.resp.parser import Arguments
 from shoal.node.resp.replies import Reply
 from shoal.node.server.config.config import Config
+from shoal.node.server.emulation.emulation import Emulation
 from shoal.node.server.state.client_pause import Pause
 from shoal.node.server.state.client_state import ReplyMode
 from shoal.node.server.state.command_entry import UNKNOWN, CommandEntry, nothing_served
@@ -136,6 +137,9 @@ class Gates:
 
     interceptor: Interceptor | None = None
     """Only the owner of an embedded node can set it."""
+
+    emulation: Emulation | None = None
+    """Set at the start, from the directive `emulate`."""
 
     table: Sequence[Gate] = ()
 

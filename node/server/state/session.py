@@ -34,6 +34,7 @@ from shoal.node.server.state.client_state import (
 from shoal.node.server.state.command_entry import CommandEntry
 from shoal.node.server.state.flag_input import FlagInput
 from shoal.node.server.state.transaction import Transaction
+from shoal.support.releases import TOOL_NAME
 
 CREDIT_BYTES = (1 << 20) - 1
 """How much output a client may add in one turn before it has to wait for the next.
@@ -42,6 +43,7 @@ A reply that reaches the command log's default threshold exceeds it.
 """
 UNIX_SOCKET_PORT = ":0"
 """The port in the address of a Unix socket client."""
+_TOOL_NAME = TOOL_NAME.encode()
 UNKNOWN_ADDRESS = "?:0"
 """The address of a client that reset its connection before it was accepted. Its input can still be read."""
 
@@ -318,6 +320,11 @@ class Session(Call, ClientConditions):
     def is_of_node(self) -> bool:
         """Whether another node has this connection. A plain client does not see those."""
         return self._is_link or self._is_replay or self._is_replica_link or self.member_secret is not None
+
+    @property
+    def is_application(self) -> bool:
+        """Whether the commands are an application's, perhaps through a link, and so subject to `emulate`."""
+        return self._is_link or (self.takes_replies and not self.is_of_node and self.name != _TOOL_NAME)
 
     @property
     def is_migration_source(self) -> bool:

@@ -182,6 +182,9 @@ def _known_node(session: ServerSession, node_id: bytes) -> Node:
 
 
 def cluster_keyslot(session: ServerSession, key: bytes) -> Reply:
+    emulation = session.emulation
+    if emulation is not None and not emulation.release.is_valkey_since(9, 1):
+        cluster_of(session)  # other servers answer only in cluster mode
     return key_slot(key)
 
 
@@ -228,7 +231,9 @@ def readwrite(session: ServerSession) -> Reply:
 
 
 def _set_readonly(session: ServerSession, is_on: bool) -> Reply:
-    if not session.follows_redirects:
+    emulation = session.emulation
+    is_standalone_command = emulation is not None and emulation.release.is_valkey_since(8, 0)
+    if not (session.follows_redirects or is_standalone_command):
         cluster_of(session)
     session.readonly = is_on
     return OK

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from shoal.node.commands.help import help_command
+from shoal.node.commands.origins import ONLY_VALKEY
 from shoal.node.commands.registry import command, container
 from shoal.node.commands.spec import Arg, Flag, Merged, RunsOn, one_of, token
 from shoal.node.resp.replies import OK, CommandError, Reply
@@ -17,6 +18,7 @@ container(
     "COMMANDLOG",
     group="server",
     since="8.1.0",
+    origin=ONLY_VALKEY,
     summary="Groups the subcommands that read and clear the command logs.",
 )
 help_command("COMMANDLOG", since="8.1.0")
@@ -35,6 +37,7 @@ def _log(session: ServerSession, name: bytes) -> Slowlog:
     flags=_ADMIN,
     group="server",
     since="8.1.0",
+    origin=ONLY_VALKEY,
     complexity="O(N) for N entries returned.",
     summary="Returns the latest entries of a command log, newest first.",
     arguments=(Arg("count", "integer"), _TYPE),
@@ -53,6 +56,7 @@ def commandlog_get(session: ServerSession, count: bytes, name: bytes) -> Reply:
     flags=_ADMIN,
     group="server",
     since="8.1.0",
+    origin=ONLY_VALKEY,
     complexity="O(1)",
     summary="Returns how many entries a command log holds.",
     arguments=(_TYPE,),
@@ -70,6 +74,7 @@ def commandlog_len(session: ServerSession, name: bytes) -> Reply:
     flags=_ADMIN,
     group="server",
     since="8.1.0",
+    origin=ONLY_VALKEY,
     complexity="O(N) for N entries removed.",
     summary="Empties a command log.",
     arguments=(_TYPE,),

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from shoal.node.commands.call import Steps
+from shoal.node.commands.origins import Form, Origin, beyond
 from shoal.node.commands.registry import command
 from shoal.node.commands.spec import Arg, Flag, Merged, RunsOn
 from shoal.node.resp.replies import CommandError, Reply, Verbatim
@@ -26,6 +27,7 @@ from shoal.node.server.server_session import ServerSession
     flags=Flag.LOADING | Flag.STALE,
     group="server",
     since="1.0.0",
+    forms=(Form("with several sections", Origin(redis="7.0.0"), beyond(1)),),
     complexity="O(1), or for the section keysizes O(N) for N keys.",
     summary="Returns the server's state and counters, by section.",
     history=(("7.0.0", "Accepts more than one `section`."),),

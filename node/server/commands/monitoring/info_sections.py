@@ -27,6 +27,7 @@ from shoal.node.server.persistence.rdb_state import Loading
 from shoal.node.server.replication.replication_info import replication_lines
 from shoal.node.server.state.client_pause import UNTIL_IT_ENDS
 from shoal.node.server.state.client_state import BlockReason
+from shoal.support.releases import Release
 
 if TYPE_CHECKING:
     from shoal.node.dataset.database import Database
@@ -35,6 +36,7 @@ if TYPE_CHECKING:
 
 EXPIRIES_SAMPLED = 100
 """The sample size for `avg_ttl`. Each key costs a cache miss or two."""
+_OWN_VERSION = f"redis_version:{REDIS_VERSION}\r\n"
 _DENIAL_LINES = "".join(f"acl_access_denied_{reason.label}:%d\r\n" for reason in Reason)
 _JOB_LINES = "".join(f"{account.info_field}:%d\r\n" for account in ACCOUNTS)
 _UNSAFE = str.maketrans("#:\r\n", "____")
@@ -84,6 +86,13 @@ def chosen_sections(wanted: Iterable[str]) -> Collection[str]:
     return chosen
 
 
+def _version_lines(release: Release) -> str:
+    lines = f"redis_version:{release.redis_version}\r\n"
+    if release.is_valkey:
+        lines += f"server_name:valkey\r\nvalkey_version:{release.version}\r\n"
+    return lines
+
+
 def _server(server: Server, *, as_sentinel: bool = False, as_standalone: bool = False) -> str:
     facts, config, now_ms = server.host.facts(), server.config, server.keyspace.now_ms
     uptime = (server.keyspace.steady_ms - server.started_ms) // 1000
@@ -92,13 +101,15 @@ def _server(server: Server, *, as_sentinel: bool = False, as_standalone: bool = 
         mode, port = "sentinel", config.cluster_sentinel_port
     if as_standalone:
         mode, port = "standalone", config.cluster_plain_port or config.cluster_plain_tls_port or port
+    emulation = server.gates.emulation
+    mode_field = "server_mode" if emulation and emulation.release.is_rebranded else "redis_mode"
     return (
-        f"redis_version:{REDIS_VERSION}\r\n"
+        f"{_version_lines(emulation.release) if emulation else _OWN_VERSION}"
         f"shoal_version:{__version__}\r\n"
         "redis_git_sha1:00000000\r\n"
         "redis_git_dirty:0\r\n"
         "redis_build_id:0\r\n"
-        f"redis_mode:{mode}\r\n"
+        f"{mode_field}:{mode}\r\n"
         f"os:{facts.operating_system}\r\n"
         "arch_bits:64\r\n"
         f"multiplexing_api:{facts.multiplexing}\r\n"
@@ -425,7 +436,9 @@ def _cpu(server: Server) -> str:
 
 
 def _modules(server: Server) -> str:
-    return _module_lines(tuple(PLUG_INS), tuple(PLUG_IN_VERSIONS.items()))
+    emulation = server.gates.emulation
+    names = PLUG_INS if emulation is None else filter(emulation.has_module, PLUG_INS)
+    return _module_lines(tuple(names), tuple(PLUG_IN_VERSIONS.items()))
 
 
 @lru_cache(maxsize=1)

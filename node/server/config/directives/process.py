@@ -17,6 +17,7 @@ from shoal.node.server.config.directive_types import (
     Text,
     YesNo,
 )
+from shoal.support.releases import find_release
 
 _NO_SYSLOG = "none: the log goes to logfile or to standard output, which a supervisor can hand to syslog"
 _ONE_THREAD = "none: a node is one process with one thread; pin it with taskset"
@@ -38,6 +39,14 @@ def _title_template(template: str) -> None:
     for _, name, form, conversion in parts:
         if name is not None and (name not in _TITLE_VARIABLES or form or conversion):
             raise DirectiveError("template format is invalid or contains unknown variables")
+
+
+def _release(name: str) -> None:
+    try:
+        if name:
+            find_release(name)
+    except ValueError as problem:
+        raise DirectiveError(str(problem)) from None
 
 
 class ShutdownOptions(ChoiceSet):
@@ -103,8 +112,11 @@ class ProcessDirectives:
     latency_tracking = YesNo(True, shareable=True)
     latency_tracking_info_percentiles = Percentiles((50.0, 99.0, 99.9))
     busy_reply_threshold = Integer(5000, 0, LONG_MAX, alias="lua-time-limit", shareable=True)
+    emulate = Text("", _release, mutable=False, origin="shoal")
     extended_redis_compatibility = YesNo(
-        False, caveat="none: clients always see Redis's name and version", origin="newer"
+        False,
+        caveat="none: clients see Redis's name and version, unless `emulate` names Valkey",
+        origin="newer",
     )
     lua_enable_deprecated_api = YesNo(
         False,

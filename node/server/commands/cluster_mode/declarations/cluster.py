@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from shoal.node.commands.help import help_command
+from shoal.node.commands.origins import ONLY_SHOAL
 from shoal.node.commands.registry import command, container
 from shoal.node.commands.spec import (
     Arg,
@@ -55,6 +56,7 @@ command(
     flags=_READ,
     group="cluster",
     since="8.0.0",
+    origin=ONLY_SHOAL,
     complexity="O(N) for N nodes.",
     summary="Returns the lines of CLUSTER NODES with the addresses that the nodes use among themselves.",
     tips=("nondeterministic_output",),
@@ -66,6 +68,7 @@ command(
     flags=_READ,
     group="cluster",
     since="8.0.0",
+    origin=ONLY_SHOAL,
     complexity="O(1)",
     summary="Returns the lines of CLUSTER NODES for the last 32 forgotten nodes.",
     tips=("nondeterministic_output",),
@@ -242,6 +245,7 @@ command(
     flags=Flag.ADMIN | Flag.STALE | Flag.LOADING,
     group="cluster",
     since="8.0.0",
+    origin=ONLY_SHOAL,
     complexity="O(N) for N events.",
     summary="Returns the failures, votes and changes that this node has recorded.",
     tips=("nondeterministic_output",),
@@ -281,6 +285,7 @@ command(
     flags=_RECONFIGURE,
     group="cluster",
     since="8.0.0",
+    origin=ONLY_SHOAL,
     complexity="O(1). The node leaves in the background.",
     summary="Retires this node from a cluster with a layout, once others have taken over its work.",
     arguments=(token("CANCEL", optional=True),),

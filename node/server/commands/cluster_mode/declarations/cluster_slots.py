@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from shoal.node.commands.origins import ONLY_VALKEY, Origin, opt_in
 from shoal.node.commands.registry import command
 from shoal.node.commands.spec import (
     Arg,
@@ -13,6 +14,7 @@ from shoal.node.commands.spec import (
 from shoal.node.server.commands.cluster_mode.declarations import handler
 
 _ADMIN = Flag.ADMIN | Flag.STALE | Flag.NO_ASYNC_LOADING
+_BAD_ACTION = "ERR Invalid CLUSTER SETSLOT action or number of arguments. Try CLUSTER HELP"
 _RANGE = block("start-slot_end-slot", Arg("start-slot", "integer"), Arg("end-slot", "integer"), multiple=True)
 _BOUNDS = Arg("start-slot", "integer"), Arg("end-slot", "integer")
 _STATS_RANGE = block(
@@ -98,6 +100,7 @@ command(
             token("STABLE"),
         ),
         token("NX", optional=True),
+        Arg("timeout", "integer", token="TIMEOUT", optional=True, origin=opt_in("8.0.0", error=_BAD_ACTION)),
     ),
 )(handler("cluster_slots", "cluster_setslot"))
 
@@ -107,6 +110,7 @@ command(
     flags=_ADMIN,
     group="cluster",
     since="9.0.0",
+    origin=ONLY_VALKEY,
     complexity="O(N) for N ranges. The keys move in the background.",
     summary="Starts to move slots with their keys from this node to others.",
     arguments=(
@@ -122,6 +126,7 @@ command(
                 token="AUTH",
                 optional=True,
                 since="9.2.0",
+                origin=ONLY_VALKEY,
                 arguments=(Arg("username"), Arg("password")),
             ),
             multiple=True,
@@ -135,6 +140,7 @@ command(
     flags=_ADMIN,
     group="cluster",
     since="9.0.0",
+    origin=ONLY_VALKEY,
     complexity="O(N) for N migrations.",
     summary="Returns the current and recent slot migrations of this node, newest first.",
 )(handler("cluster_migration", "cluster_getslotmigrations"))
@@ -145,6 +151,7 @@ command(
     flags=_ADMIN,
     group="cluster",
     since="9.0.0",
+    origin=ONLY_VALKEY,
     complexity="O(N) for N migrations.",
     summary="Cancels the slot migrations from this node that have not been handed off yet.",
 )(handler("cluster_migration", "cluster_cancelslotmigrations"))
@@ -178,6 +185,7 @@ command(
     flags=Flag.LOADING | Flag.STALE,
     group="cluster",
     since="8.2.0",
+    origin=Origin(valkey="8.0.0"),
     complexity="O(N) for N slots returned. ORDERBY takes O(M log N) for M slots in the shard.",
     summary="Returns the key count, memory, processor time and network traffic of this shard's slots.",
     arguments=(one_of("filter", _STATS_RANGE, _STATS_ORDER),),

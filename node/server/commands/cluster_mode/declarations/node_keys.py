@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from shoal.node.commands.origins import ONLY_VALKEY
 from shoal.node.commands.registry import command
 from shoal.node.commands.spec import (
     Arg,
@@ -24,6 +25,7 @@ command(
     flags=Flag.WRITE | Flag.ADMIN | Flag.NO_ASYNC_LOADING,
     group="cluster",
     since="9.0.0",
+    origin=ONLY_VALKEY,
     complexity="O(N) for N keys in the slot.",
     summary="Deletes the keys that this node has in a slot.",
     arguments=(Arg("slot", "integer"), one_of("flush-type", token("ASYNC"), token("SYNC"), optional=True)),

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from shoal.node.commands.origins import ONLY_SHOAL
 from shoal.node.commands.registry import command
 from shoal.node.commands.spec import (
     Arg,
@@ -40,6 +41,7 @@ command(
     flags=_ADMIN,
     group="cluster",
     since="8.0.0",
+    origin=ONLY_SHOAL,
     complexity="O(N) for N nodes.",
     summary="Changes directives on all nodes, including those that join later.",
     arguments=(block("parameter_value", Arg("parameter"), Arg("value"), multiple=True),),

@@ -1,0 +1,50 @@
+"""Declares which versions of Redis and Valkey have a command or an option, where `since` does not say it.
+
+By default, `since` is a version of Redis, and Valkey has what Redis 7.2 has, because it began as a fork of
+that. `node/server/emulation` derives from these facts what each server refuses.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import Literal, NamedTuple
+
+
+class Origin(NamedTuple):
+    """The exceptions to the default."""
+
+    redis: str = ""
+    """The first version of Redis, if its COMMAND DOCS omits that, and so `since` must."""
+    valkey: str = ""
+    """The first version of Valkey, if that came after the fork."""
+    only_in: Literal["", "valkey", "shoal"] = ""
+    """With "valkey", `since` is a version of Valkey. Shoal's own commands work under any emulation."""
+    is_opt_in: bool = False
+    """Whether Shoal accepts and documents the option only while it emulates Valkey."""
+    error: str = "ERR syntax error"
+    """The reply of a server without the option. It may cite the offending `{word}`, and `{subcommand}`."""
+
+
+DEFAULT_ORIGIN = Origin()
+ONLY_VALKEY = Origin(only_in="valkey")
+ONLY_SHOAL = Origin(only_in="shoal")
+
+
+def opt_in(valkey: str, error: str = DEFAULT_ORIGIN.error) -> Origin:
+    """Return the origin of a Valkey option whose handler asks `Call.emulates_valkey`."""
+    return Origin(valkey=valkey, only_in="valkey", is_opt_in=True, error=error)
+
+
+class Form(NamedTuple):
+    """A newer way to call a command that no keyword marks, such as a second pattern for CONFIG GET."""
+
+    description: str
+    """It follows the command's name in reports."""
+    origin: Origin
+    find: Callable[[Sequence[bytes]], bytes | None]
+    """Takes the arguments after the command's name. Returns one that makes the form, or None."""
+
+
+def beyond(count: int) -> Callable[[Sequence[bytes]], bytes | None]:
+    """Return the `Form.find` of a command that used to take at most `count` arguments."""
+    return lambda arguments: arguments[count] if len(arguments) > count else None

@@ -1,0 +1,177 @@
+"""Refuses the commands and options that the emulated server lacks, with that server's errors.
+
+A server finds out that it lacks something at one of two moments, which differ in a transaction. It looks up
+the name and checks the arity before anything else, so MULTI does not queue the command. Only the handler sees
+an unknown option, so that error is one element of EXEC's reply.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from functools import cache, cached_property
+from typing import NamedTuple
+
+from shoal.node.commands.origins import Origin
+from shoal.node.commands.registry import COMMANDS
+from shoal.node.commands.spec import CommandSpec
+from shoal.node.resp.replies import CommandError, Encodable, Reply, quoted
+from shoal.node.resp.writer import encode
+from shoal.node.server.emulation import errors
+from shoal.node.server.emulation.availability import (
+    Availability,
+    as_in,
+    availability,
+    availability_of,
+    has_module,
+    lacks_argument,
+)
+from shoal.node.server.emulation.matching import used_arguments
+from shoal.support.releases import Release
+
+_HANDSHAKE = frozenset({"CLIENT SETINFO", "CLIENT CAPA"})
+"""Client libraries try these on each connection and expect a refusal, so reports omit them."""
+
+
+class Refusal(NamedTuple):
+    """Something that a client has asked for, and that the emulated server lacks."""
+
+    feature: str
+    """Such as `HEXPIRE` or `EXPIRE NX`. It has none of the client's data."""
+    needs: Availability
+    argv: Sequence[bytes]
+    """What the client has sent. For a command of a script, that is the call of the script."""
+    is_in_script: bool
+
+
+class _Missing(NamedTuple):
+    """An option or a form that a command uses."""
+
+    description: str
+    needs: Availability
+    error: bytes
+
+
+class _Profile(NamedTuple):
+    """What the release has of a command."""
+
+    max_args: int | None
+    """None if it lacks the command."""
+    lacks_argument: bool
+
+
+class Emulation:
+    """The checks of one node. `log` gets a line for the first refusal of each feature."""
+
+    def __init__(self, release: Release, log: Callable[[str], None]) -> None:
+        self.release = release
+        self.on_refusal: Callable[[Refusal], None] | None = None
+        """Set by the owner of an embedded node, for the summary of a test run."""
+        self.script_call: Sequence[bytes] = ()
+        """The command that has started the latest script."""
+        self._log = log
+        self._logged: set[str] = set()
+        self._profiles: dict[str, _Profile] = {}
+        self._fixed_replies: dict[Callable[..., Reply], Encodable] = {}
+        self._looks_up_subcommands = release.series >= (7, 0)
+        """Before, the container's handler did."""
+
+    @cached_property
+    def commands(self) -> Mapping[bytes, CommandSpec]:
+        """The declarations as the release would describe them."""
+        return {name: kept for name, spec in COMMANDS.items() if (kept := as_in(self.release, spec))}
+
+    def fixed_reply(self, describe: Callable[[Mapping[bytes, CommandSpec]], Reply]) -> Encodable:
+        """Return a description of `commands`. It is encoded only once, because new clients ask for it."""
+        if describe not in self._fixed_replies:
+            encoded = cache(lambda protocol: encode(describe(self.commands), protocol))
+            self._fixed_replies[describe] = Encodable(encoded)
+        return self._fixed_replies[describe]
+
+    def has_module(self, name: str) -> bool:
+        return has_module(self.release, name)
+
+    def has(self, spec: CommandSpec) -> bool:
+        return self._profile(spec).max_args is not None
+
+    def check_name(self, spec: CommandSpec, argv: Sequence[bytes], *, in_script: bool = False) -> None:
+        """Raise CommandError if the release would not find the command, or reject its arity."""
+        container, _, subcommand = spec.name.partition("|")
+        is_known = not subcommand or self.has(COMMANDS[container.lower().encode()])
+        max_args = self._profile(spec).max_args
+        if is_known and subcommand and not self._looks_up_subcommands:
+            return
+        if max_args is None:
+            self._report(spec, "", availability_of(spec), argv, in_script)
+            if in_script:
+                raise CommandError(errors.unknown_in_script(self.release))
+            unknown = errors.unknown_subcommand if subcommand and is_known else errors.unknown_command
+            raise CommandError(unknown(self.release, argv))
+        if max_args < len(argv) <= spec.max_args:
+            if missing := self._find_missing(spec, argv):
+                self._report(spec, missing.description, missing.needs, argv, in_script)
+            raise CommandError(errors.wrong_arity(self.release, spec, in_script))
+
+    def check_options(self, spec: CommandSpec, argv: Sequence[bytes], *, in_script: bool = False) -> None:
+        """Raise CommandError if the release's handler would reject a command that has passed `check_name`."""
+        if not self.has(spec):
+            self._report(spec, "", availability_of(spec), argv, in_script)
+            raise CommandError(errors.unknown_subcommand(self.release, argv))
+        if missing := self._find_missing(spec, argv):
+            self._report(spec, missing.description, missing.needs, argv, in_script)
+            raise CommandError(missing.error)
+        if spec.group == "scripting" and spec.keys:
+            self.script_call = argv
+
+    def lookup_error(self, argv: Sequence[bytes], *, is_known: bool) -> CommandError | None:
+        """Return the release's error for a command that Shoal itself rejects, if the release lacks it.
+
+        Libraries probe for a command by sending it without arguments, and tell the two errors apart.
+        """
+        spec = COMMANDS.get(argv[0].lower())
+        if not is_known or (spec is not None and not self.has(spec)):
+            return CommandError(errors.unknown_command(self.release, argv))
+        if spec is None:  # it has been renamed
+            return None
+        child = spec.subcommands.get(argv[1].lower()) if len(argv) > 1 else None
+        if child is not None and not self.has(child):
+            return CommandError(errors.unknown_subcommand(self.release, argv))
+        return None
+
+    def _profile(self, spec: CommandSpec) -> _Profile:
+        if spec.name not in self._profiles:
+            kept = as_in(self.release, spec)
+            max_args = None if kept is None else kept.max_args
+            self._profiles[spec.name] = _Profile(max_args, lacks_argument(self.release, spec))
+        return self._profiles[spec.name]
+
+    def _find_missing(self, spec: CommandSpec, argv: Sequence[bytes]) -> _Missing | None:
+        if self._profile(spec).lacks_argument:
+            for argument, word in used_arguments(spec, argv):
+                needs = availability(argument.since, argument.origin)
+                if not needs.includes(self.release):
+                    description = word.upper().decode()  # only a keyword starts a newer argument
+                    return _Missing(description, needs, _error(argument.origin, argv, word))
+        for form in spec.forms:
+            needs = availability(None, form.origin)
+            if not needs.includes(self.release):
+                found = form.find(argv[2 if "|" in spec.name else 1 :])
+                if found is not None:
+                    return _Missing(form.description, needs, _error(form.origin, argv, found))
+        return None
+
+    def _report(
+        self, spec: CommandSpec, option: str, needs: Availability, argv: Sequence[bytes], in_script: bool
+    ) -> None:
+        feature = f"{spec.name.replace('|', ' ')} {option}".rstrip()
+        if feature in _HANDSHAKE:
+            return
+        if feature not in self._logged:
+            self._logged.add(feature)
+            self._log(f"Refused {feature} as {self.release} would. It needs {needs}.")
+        if self.on_refusal is not None:
+            self.on_refusal(Refusal(feature, needs, self.script_call if in_script else argv, in_script))
+
+
+def _error(origin: Origin, argv: Sequence[bytes], word: bytes) -> bytes:
+    text = origin.error.encode().replace(b"{subcommand}", quoted(b"".join(argv[1:2])))
+    return text.replace(b"{word}", quoted(word))

@@ -1,0 +1,70 @@
+"""The versions of Redis and Valkey that a node can emulate, by the names of their images."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+Series = tuple[int, int]
+"""A major and a minor version."""
+
+TOOL_NAME = "shoal-tool"
+"""The connection name with which Shoal's own tools get all commands from a node that emulates."""
+
+_VALKEY_AS_REDIS = "7.2.4"
+
+
+def series_of(version: str) -> Series:
+    major, minor = version.split(".")[:2]
+    return int(major), int(minor)
+
+
+def version_number(version: str) -> int:
+    """Return a version as scripts compare it, with a byte for each part."""
+    major, minor, patch = map(int, version.split("."))
+    return major << 16 | minor << 8 | patch
+
+
+class Release(NamedTuple):
+    """A server, and the full version that it reports."""
+
+    product: str
+    version: str
+
+    def __str__(self) -> str:
+        return f"{self.product}:{self.version.rpartition('.')[0]}"
+
+    @property
+    def series(self) -> Series:
+        return series_of(self.version)
+
+    @property
+    def is_valkey(self) -> bool:
+        return self.product == "valkey"
+
+    def is_valkey_since(self, major: int, minor: int) -> bool:
+        return self.is_valkey and self.series >= (major, minor)
+
+    @property
+    def is_rebranded(self) -> bool:
+        """Whether its replies no longer name Redis. The first Valkey kept them as they were."""
+        return self.is_valkey_since(8, 0)
+
+    @property
+    def redis_version(self) -> str:
+        """The field of INFO. Valkey has frozen it."""
+        return _VALKEY_AS_REDIS if self.is_valkey else self.version
+
+
+_VERSIONS = {
+    "redis": ("6.2.6", "7.0.15", "7.2.11", "7.4.7", "8.0.2", "8.2.3", "8.4.0", "8.6.2", "8.8.0"),
+    "valkey": ("7.2.5", "8.0.0", "8.1.1", "9.0.3", "9.1.2"),
+}
+_ALL = [Release(product, version) for product, versions in _VERSIONS.items() for version in versions]
+RELEASES = {str(release): release for release in _ALL}
+
+
+def find_release(name: str) -> Release:
+    """Return the release with a name such as `redis:7.0`. Raises ValueError, which lists the known ones."""
+    if name.lower() not in RELEASES:
+        raise ValueError(f"cannot emulate {name!r}; choose one of: {', '.join(RELEASES)}")
+    return RELEASES[name.lower()]

@@ -1,0 +1,46 @@
+"""A cluster that emulates an old server still uses all commands between its nodes."""
+
+from __future__ import annotations
+
+from shoal.support.releases import TOOL_NAME
+from tests.sim.nodes.cluster import Cluster
+from tests.sim.nodes.node import PLAIN_PORT
+
+AS_TOOL = ("CLIENT", "SETNAME", TOOL_NAME)
+
+
+def test_replicas_and_the_aof_replay_what_clients_are_refused():
+    cluster = Cluster(1, replicas=(1, 0, 0), emulate="redis:7.0", appendonly=True, appendfsync="always")
+    primary, replica = cluster.shards[0]
+    key = "{b}"  # in the first shard
+    ttl = ("HPERSIST", key, "FIELDS", 1, "f")
+    write = ("HSETEX", key, "EX", 9999, "FIELDS", 1, "f", "v")
+    assert cluster.ask_all(primary, [AS_TOOL, write, ("WAIT", 1, 0)])[1:] == [1, 1]
+    assert cluster.ask_all(replica, [("READONLY",), ("HEXISTS", key, "f")])[1] == 1
+
+    primary.kill()
+    primary.start()
+    cluster.run_until(cluster.is_settled, "the primary is back")
+    assert cluster.ask_all(primary, [AS_TOOL, ttl])[1] == [1]
+
+
+def test_the_plain_port_refuses_in_commands_transactions_and_scripts():
+    cluster = Cluster(1, emulate="redis:7.0", cluster_plain_port=PLAIN_PORT)
+    proxy = cluster.nodes[0]
+
+    def ask(*lines: tuple[str | int, ...]) -> str:
+        return str(cluster.ask_all(proxy, lines, PLAIN_PORT)[-1])
+
+    key = "{a}"  # in the last shard
+    assert "unknown command 'DIGEST'" in ask(("SET", key, 1), ("SET", key, 1), ("DIGEST", key))
+    assert "syntax error" in ask(("GET", key), ("SET", key, 2, "IFEQ", 1))
+    assert "EXECABORT" in ask(("MULTI",), ("DIGEST", key), ("EXEC",))
+    assert "syntax error" in ask(("MULTI",), ("SET", key, 2, "IFEQ", 1), ("EXEC",))
+    assert "Unknown Redis command" in ask(("EVAL", "return redis.call('DIGEST', KEYS[1])", 1, key))
+    assert ask(AS_TOOL, ("DELEX", key, "IFEQ", 2)) == "0"
+    assert ask(("DBSIZE",)) == "1"
+    assert "redis_version:7.0" in ask(("INFO",))
+
+    # The proxy fetches a script that it has not seen with SCRIPT SHOW, which only Valkey has.
+    digest = cluster.ask(cluster.nodes[1], "SCRIPT", "LOAD", "return 7")
+    assert ask(("EVALSHA", digest, 1, key)) == "7"

@@ -1,0 +1,141 @@
+"""The directive `emulate`. tests/differential/test_emulation.py compares each version with the real one."""
+
+from __future__ import annotations
+
+import pytest
+
+from shoal.node.server.config.config import DIRECTIVES
+from shoal.node.server.config.directive_types import DirectiveError
+from shoal.node.server.emulation.emulation import Refusal
+from shoal.support.releases import RELEASES, TOOL_NAME
+from tests.unit.server.client import Client, World, fields
+
+HEXPIRE = ("HEXPIRE", "h", 10, "FIELDS", 1, "f")
+
+
+def emulating(name: str, **directives: object) -> Client:
+    return World(emulate=name, **directives).client()
+
+
+def refusals_of(client: Client) -> list[Refusal]:
+    found: list[Refusal] = []
+    client.server.gates.emulation.on_refusal = found.append
+    return found
+
+
+def test_an_unknown_value_gets_the_list_of_known_ones():
+    with pytest.raises(DirectiveError, match=r"'redis:5'.*redis:6\.2, redis:7\.0, .*valkey:9\.1"):
+        DIRECTIVES["emulate"].parse("redis:5")
+
+
+def test_without_the_setting_no_gate_closes_and_valkeys_further_forms_stay_unknown():
+    client = World().client()
+    assert client.closed_gates("set") == client.closed_gates("hexpire") == []
+    client("ZADD", "z", 1, "a")
+    assert client("ZSCAN", "z", 0, "NOSCORES") == "ERR syntax error"
+    assert "NOSCORES" not in str(client("COMMAND", "DOCS", "ZSCAN"))
+    assert "NOT-ID" not in str(client("CLIENT", "HELP"))
+
+
+def test_a_command_that_is_the_same_in_all_versions_stays_compiled():
+    client = emulating("redis:6.2")
+    assert client.closed_gates("get") == []
+    assert client.closed_gates("set") != []
+
+
+@pytest.mark.parametrize("name", RELEASES)
+def test_only_redis_8_has_the_modules(name):
+    client, has_modules = emulating(name), name.startswith("redis:8")
+    assert (client("JSON.SET", "j", "$", "1") == "OK") == has_modules
+    assert bool(client("MODULE", "LIST")) == bool(client("HELLO")[-1]) == has_modules
+    assert ("ReJSON" in client("INFO", "modules")) == has_modules
+    assert ("json" in client("ACL", "CAT")) == has_modules
+    assert (client("COMMAND", "INFO", "JSON.SET") != [None]) == has_modules
+
+
+def test_the_lists_of_commands_omit_what_is_refused():
+    client = emulating("redis:7.2")
+    assert {"hget", "hexpire"} & set(client("ACL", "CAT", "hash")) == {"hget"}
+    assert client("COMMAND", "LIST", "FILTERBY", "PATTERN", "hexpire*") == []
+    assert client("COMMAND", "GETKEYS", *HEXPIRE) == "ERR Invalid command specified"
+    assert client("COMMAND", "COUNT") == len(client("COMMAND"))
+    assert "NOVALUES" not in str(client("COMMAND", "DOCS", "HSCAN"))
+
+
+def test_versions_without_a_real_server_to_compare_follow_the_declarations():
+    assert emulating("redis:8.4")("DELEX", "k") == 0
+    assert emulating("redis:8.4")("XCFGSET", "k").startswith("ERR unknown command")
+    assert emulating("valkey:7.2")("SCRIPT", "SHOW", "0").startswith("ERR unknown subcommand")
+    assert emulating("valkey:8.0")("SCRIPT", "SHOW", "0").startswith("NOSCRIPT")
+    assert emulating("valkey:8.0")("SET", "k", "v", "IFEQ", "w") == "ERR syntax error"
+
+
+def test_an_unknown_command_is_reported_before_the_login_and_an_option_after_it():
+    client = emulating("redis:7.0", requirepass="secret")
+    assert client(*HEXPIRE).startswith("ERR unknown command 'HEXPIRE'")
+    assert client("SET", "k", "v", "IFEQ", "w").startswith("NOAUTH")
+
+
+def test_a_refused_option_leaves_the_rest_of_its_transaction():
+    client = emulating("redis:7.0")
+    for line in ("MULTI", "SET k 1", "SET k 2 IFEQ 1", "INCR k"):
+        client(*line.split())
+    first, refused, last = client("EXEC")
+    assert (first, str(refused), last) == ("OK", "ERR syntax error", 2)
+
+
+def test_exec_with_conditions_ends_the_transaction():
+    client = emulating("valkey:9.1")
+    client("MULTI")
+    assert client("EXEC", "NX", "k").startswith("EXECABORT Transaction discarded because of: wrong number")
+    assert client("PING") == "PONG"
+
+
+def test_a_function_is_checked_like_a_script():
+    client = emulating("redis:7.0")
+    body = "return redis.call('HPERSIST', 'h', 'FIELDS', 1, 'f')"
+    client("FUNCTION", "LOAD", f"#!lua name=lib\nredis.register_function('f', function() {body} end)")
+    assert client("FCALL", "f", 0).startswith("ERR Unknown Redis command called from script")
+
+
+def test_a_connection_of_the_tool_gets_all_commands():
+    client = emulating("redis:6.2")
+    client("HELLO", 2, "SETNAME", TOOL_NAME)
+    assert client(*HEXPIRE) == [-2]
+    assert client("EVAL", "return redis.call('EXPIRETIME', 'k')", 0) == -2
+    assert "shoal_version" in fields(client("INFO", "server", "cpu"))
+
+
+def test_a_refusal_names_its_feature_the_versions_and_what_the_client_sent():
+    client = emulating("redis:6.2")
+    refusals = refusals_of(client)
+    script = "return redis.pcall('SET', 'k', 'v', 'ifeq', 'w')"
+    client(*HEXPIRE)
+    client("EXPIRE", "k", 5, "nx")
+    client("EVAL", script, 0)
+    client("CLIENT", "SETINFO", "LIB-NAME", "mine")
+    client("NO-SUCH-COMMAND")
+    assert [(each.feature, str(each.needs), each.argv[1], each.is_in_script) for each in refusals] == [
+        ("HEXPIRE", "Redis 7.4 or Valkey 9.0", b"h", False),
+        ("EXPIRE NX", "Redis 7.0 or Valkey 7.2", b"k", False),
+        ("SET IFEQ", "Redis 8.4 or Valkey 8.1", script.encode(), True),
+    ]
+
+
+def test_each_feature_is_logged_once_and_without_data():
+    client = emulating("redis:7.0")
+    client.server.effects.clear()
+    client(*HEXPIRE)
+    client(*HEXPIRE)
+    assert [effect.text for effect in client.server.effects] == [
+        "Refused HEXPIRE as redis:7.0 would. It needs Redis 7.4 or Valkey 9.0."
+    ]
+
+
+def test_valkeys_filters_select_the_clients_to_close():
+    world = World(emulate="valkey:9.0")
+    caller, named, other = world.client(), world.client("10.0.0.2:1"), world.client("10.0.0.3:1")
+    named("CLIENT", "SETNAME", "worker")
+    assert caller("CLIENT", "LIST", "IP", "10.0.0.2").count("\n") == 1
+    assert caller("CLIENT", "KILL", "NOT-NAME", "worker") == 1
+    assert [each.is_dropped for each in (caller, named, other)] == [False, False, True]
