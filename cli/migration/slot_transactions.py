@@ -57,4 +57,7 @@ async def _detect_valkey(link: Client) -> bool:
     This asks in two ways: an ACL may forbid INFO, and `extended-redis-compatibility` changes HELLO.
     """
     hello, server = await link.call_many([("HELLO",), ("INFO", "server")])
-    return "valkey_version" in parse_info_reply(server) or (isinstance(hello, list) and b"valkey" in hello)
+    fields = parse_info_reply(server)
+    if "shoal_version" in fields:  # it may emulate Valkey
+        return False
+    return "valkey_version" in fields or (isinstance(hello, list) and b"valkey" in hello)

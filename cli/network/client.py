@@ -19,6 +19,7 @@ from shoal.cli.network.replies import Limits, MalformedReplyError, Reply, ReplyP
 from shoal.cli.network.tls import TlsOptions, describe_failure
 from shoal.cli.tasks import for_each
 from shoal.support.error_texts import KnownError
+from shoal.support.releases import TOOL_NAME
 
 Argument = bytes | str | int
 Command = Sequence[Argument]
@@ -171,6 +172,8 @@ async def connect(address: Address, credentials: Credentials, *, timeout: float 
         if credentials.tls is not None:
             await connection.start_tls(credentials.tls, timeout)
         await authenticate(connection, credentials, timeout)
+        # Unlike CLIENT SETNAME, this needs no permission. The error of a server without HELLO does no harm.
+        await connection.call_many([("HELLO", 2, "SETNAME", TOOL_NAME)], timeout=timeout)
     except BaseException:
         await trio.aclose_forcefully(stream)
         raise

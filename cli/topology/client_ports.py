@@ -71,7 +71,7 @@ async def _leads_to(address: Address, credentials: Credentials, run_id: str) -> 
     """Whether the address belongs to a cluster that has the node with this run ID."""
     async with connected(address, credentials) as link:
         info = await _read_info(link, "server")
-    if info.get("redis_mode") != "cluster":
+    if _mode(info) != "cluster":
         return False
     if info.get("run_id") == run_id:  # then a node that hangs costs no time
         return True
@@ -79,12 +79,17 @@ async def _leads_to(address: Address, credentials: Credentials, run_id: str) -> 
         return await has_process(cluster, run_id)
 
 
+def _mode(info: Mapping[str, str]) -> str | None:
+    """Valkey has renamed the field, and so does a node that emulates it."""
+    return info.get("redis_mode") or info.get("server_mode")
+
+
 async def _is_plain_port(link: Client, info: Mapping[str, str]) -> bool:
     """Whether the connection is to a cluster's proxy.
 
     The ports tell without CONFIG GET, unless INFO is that of a primary which has no plain port itself.
     """
-    if "shoal_version" not in info or info.get("redis_mode") != "standalone":
+    if "shoal_version" not in info or _mode(info) != "standalone":
         return False
     ports = _client_ports(info).values()
     return (bool(ports) and info.get("tcp_port") not in ports) or await has_cluster_directive(link)
