@@ -8,6 +8,7 @@ from fractions import Fraction
 
 from shoal.cli.network.addresses import HIDDEN_PASSWORD, Address, Seeds, join_seeds, parse_seeds
 from shoal.cluster.slots import SLOT_COUNT
+from shoal.support.releases import find_release
 
 OMITTED_SEED = "\0"
 """Stands for the local cluster. No real argument can contain NUL."""
@@ -159,3 +160,11 @@ class NodeAction(SeedAction):
 def _is_bare_host(text: str) -> bool:
     """Whether the text is neither a port nor `HOST:PORT`. An IPv6 address has more colons."""
     return not text.isdecimal() and text.count(":") != 1
+
+
+def release_name(text: str) -> str:
+    """A server that nodes can emulate."""
+    try:
+        return str(find_release(text))
+    except ValueError as problem:
+        raise argparse.ArgumentTypeError(str(problem)) from None

@@ -13,7 +13,12 @@ from shoal.cli.console.argument_values import NodeAction, natural, path_name, po
 from shoal.cli.console.output import Printer, escape
 from shoal.cli.console.terminal import print_stderr
 from shoal.cli.declarations.command import Command, Work
-from shoal.cli.declarations.shared_options import add_move_options, add_option, migrate_options
+from shoal.cli.declarations.shared_options import (
+    add_emulate_option,
+    add_move_options,
+    add_option,
+    migrate_options,
+)
 from shoal.cli.errors import CliError
 from shoal.cli.local.current_run import refuse_inside_run
 from shoal.cli.network.addresses import LOCAL_HOST
@@ -81,6 +86,7 @@ class Up(Command):
             metavar="MS",
             help="milliseconds after which a silent node counts as failing (default: last value, or 5000)",
         )
+        add_emulate_option(parser)
         parser.add_argument(
             "--forget-directives", action="store_true", help="drop the directives of earlier starts"
         )
@@ -108,6 +114,8 @@ class Up(Command):
         options.plain = options.plain or options.plain_port is not None
         if options.plain_port is None and options.port == 0:
             options.plain_port = 0
+        if options.emulate:
+            options.directives = [*options.directives, "--emulate", options.emulate]
         _refuse_conflicts(options)
         options.has_exported_password = options.password is None and not options.askpass
         if options.has_exported_password:

@@ -10,7 +10,7 @@ import argparse
 import os
 from typing import TYPE_CHECKING
 
-from shoal.cli.console.argument_values import SeedAction, positive
+from shoal.cli.console.argument_values import SeedAction, positive, release_name
 
 if TYPE_CHECKING:
     from shoal.cli.migration.key_mover import MigrateOptions
@@ -92,3 +92,12 @@ def _exported_password() -> str | None:
     """Return REDISCLI_AUTH unless it is blank. The Compose files set it even without a password."""
     password = os.environ.get("REDISCLI_AUTH", "")
     return password if password.strip() else None
+
+
+def add_emulate_option(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument(
+        "--emulate",
+        type=release_name,
+        metavar="SERVER",
+        help="refuse what this server lacks, such as redis:7.0 or valkey:8.1",
+    )

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import time
 from argparse import REMAINDER, ArgumentParser, ArgumentTypeError, Namespace
+from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 from shoal.cli.console.argument_values import (
@@ -17,7 +19,7 @@ from shoal.cli.console.argument_values import (
 )
 from shoal.cli.console.output import Json, Printer
 from shoal.cli.declarations.command import Declaration, Subparsers, add_command
-from shoal.cli.declarations.shared_options import add_login_options
+from shoal.cli.declarations.shared_options import add_emulate_option, add_login_options
 from shoal.cli.errors import CliError
 from shoal.cli.local.current_run import ENDED, VARIABLE, run_folder
 from shoal.support.systems import CAN_RUN_NODES, NEEDS_POSIX
@@ -77,6 +79,7 @@ class Run(Declaration):
             metavar="NAME=FIELD",
             help="also set this variable to the url, host, port, nodes, sentinel or cacert",
         )
+        add_emulate_option(parser)
         add("-a", "--password", help="password of the server (default: none)")
         add("--snapshot", type=path_name, metavar="PATH", help="RDB file or backup to start from")
         add("--config", action="append", default=[], metavar="'NAME VALUE'", help="directive for every node")
@@ -112,11 +115,18 @@ class Run(Declaration):
         from shoal.cli.throwaway.runner import Command, run_with_server
 
         request["standalone"] = not (given or options.cluster)
-        if all(getattr(options, name) is self._parser.get_default(name) for name in _OF_CHECKS):
-            return run_with_server(request, command, Command.run)
-        from shoal.cli.throwaway.checks import Checks
+        run: Callable[[Command], int] = Command.run
+        if any(getattr(options, name) is not self._parser.get_default(name) for name in _OF_CHECKS):
+            from shoal.cli.throwaway.checks import Checks
 
-        return run_with_server(request, command, Checks(options).run)
+            run = Checks(options).run
+        if options.emulate:
+            request["config"] = [*options.config, f"emulate {options.emulate}"]
+        if any(line.lower().split()[:1] == ["emulate"] for line in request["config"]):
+            from shoal.cli.throwaway.emulation import run_and_report
+
+            run = partial(run_and_report, run)
+        return run_with_server(request, command, run)
 
 
 class _InsideRun(Declaration):

@@ -24,6 +24,7 @@ from shoal.cli.supervisor.control_channel import ControlChannel
 from shoal.cli.supervisor.processes import Child, Launch, own_server, spawn
 from shoal.cli.topology.info_fields import parse_info
 from shoal.support.own_connections import declare_own
+from shoal.support.releases import TOOL_NAME
 
 REPLY_TIMEOUT = 30.0
 _END_OF_TURN_TIMEOUT = 2.0
@@ -301,6 +302,9 @@ class NodeProcess:
         if self.password:
             client.send(("AUTH", self.password))
             client.receive()  # if the password was changed, the next command reports it
+        if self._directives.keys() & {"emulate", "include"}:
+            client.send(("HELLO", 2, "SETNAME", TOOL_NAME))
+            client.receive()
         return client
 
     def info(self, *command: str) -> dict[str, str]:

@@ -54,6 +54,8 @@ class ReceivedCommand(NamedTuple):
     """The kinds of fault that would make a difference for it."""
     fault: str = ""
     """The path of the rule that has hit it."""
+    refusal: Sequence[str] = ()
+    """Only in a rule of the kind "refusals": the emulated server, what it lacks, and who has that."""
 
     @property
     def name(self) -> str:

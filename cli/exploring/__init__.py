@@ -11,4 +11,5 @@ The pytest plugin and `shoal run` share this engine. Each supplies a function th
 - identities.py, history.py: which faults count as the same, and what earlier tests have shown about them.
 - findings.py, baseline.py, summary.py: the results, the file of accepted ones, and the report.
 - cluster_check.py: the commands that a cluster would refuse.
+- emulation_report.py: the commands that an emulated server has refused.
 """

@@ -12,6 +12,7 @@ if TYPE_CHECKING:
     import redis.asyncio
 
     from shoal.cli.embedded import Cluster, Server, SingleShard
+    from shoal.cli.pytest_plugin.emulation import RefusalSummary
     from shoal.cli.pytest_plugin.marker import Marker
     from shoal.cli.pytest_plugin.servers import Servers
     from shoal.cli.pytest_plugin.sessions import ExplorationReport
@@ -19,6 +20,12 @@ if TYPE_CHECKING:
 _EXPLORER = "shoal-explorer"
 _SERVERS = "shoal-servers"
 _MARKER_FIXTURE = "_shoal_marker"
+
+
+def _release_name(text: str) -> str:
+    from shoal.cli.console.argument_values import release_name
+
+    return release_name(text)
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -39,6 +46,12 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         "--shoal-tls",
         action="store_true",
         help="start all of Shoal's fixtures with TLS and generated certificates",
+    )
+    group.addoption(
+        "--shoal-emulate",
+        type=_release_name,
+        metavar="SERVER",
+        help="refuse what this server lacks, such as redis:7.0 or valkey:8.1, and list the refusals",
     )
     group.addoption(
         "--shoal-port",
@@ -124,6 +137,7 @@ def pytest_configure(config: pytest.Config) -> None:
     if config.getoption("shoal_faults") is not None:
         config.option.shoal_explore = True
     config.pluginmanager.register(_ResultListener(config))
+    config.pluginmanager.register(_RefusalListener(config))
     if config.getoption("shoal_check_cluster"):
         from shoal.cli.pytest_plugin.cluster_check import ClusterCheck
 
@@ -139,6 +153,37 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
         if (explorer := config.pluginmanager.get_plugin(_EXPLORER)) is None:
             config.pluginmanager.register(explorer := Explorer(config), _EXPLORER)
         explorer.select(items)
+    if _emulates(config, items):
+        from shoal.cli.pytest_plugin.emulation import RefusalRecorder
+
+        config.pluginmanager.register(RefusalRecorder(config))
+
+
+def _emulates(config: pytest.Config, items: list[pytest.Item]) -> bool:
+    """Whether the option, `shoal_config` or a marker sets the directive `emulate`."""
+    names = [name for line in config.getini("shoal_config") for name in line.split()[:1]]
+    for item in items:
+        names += (name for mark in item.iter_markers("shoal") for name in mark.kwargs.get("config") or ())
+    return bool(config.getoption("shoal_emulate")) or "emulate" in names
+
+
+class _RefusalListener:
+    """Starts the summary of an emulation with the first result that has one. See `_ResultListener`."""
+
+    def __init__(self, config: pytest.Config) -> None:
+        self._config = config
+        self._summary: RefusalSummary | None = None
+
+    def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
+        rows = getattr(report, "shoal_refusals", None)
+        if rows is None:
+            return
+        if self._summary is None:
+            from shoal.cli.pytest_plugin.emulation import RefusalSummary
+
+            self._summary = RefusalSummary()
+            self._config.pluginmanager.register(self._summary)
+        self._summary.add(rows, report.nodeid)
 
 
 class _ResultListener:

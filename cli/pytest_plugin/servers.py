@@ -119,6 +119,10 @@ class Servers:
 
     def __init__(self, config: pytest.Config) -> None:
         self._directives = _parse_directives(config.getini("shoal_config"))
+        # Before conftest.py loads, pytest has only its preliminary options.
+        early = getattr(config.known_args_namespace, "shoal_emulate", None)
+        if release := early or config.getoption("shoal_emulate", None):
+            self._directives = {**self._directives, "emulate": release}
         self._has_tls_option = has_tls_option(config)
         self._port = 0
         self._shard_needs_proxy = False

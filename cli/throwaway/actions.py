@@ -3,20 +3,22 @@
 from __future__ import annotations
 
 import os
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack, closing, suppress
 from typing import Any
 
 from shoal.cli.embedded.cluster import ClusterNodes
 from shoal.cli.embedded.errors import Error
-from shoal.cli.embedded.faults import NeverFiredError
+from shoal.cli.embedded.faults import NeverFiredError, on_all_nodes
 from shoal.cli.embedded.group import processes_of
 from shoal.cli.embedded.health import find_problem
 from shoal.cli.embedded.node import Node
 from shoal.cli.embedded.process import NodeProcess
+from shoal.cli.embedded.rules import Rule
 from shoal.cli.embedded.server import Server
 from shoal.cli.errors import CliError
+from shoal.cli.exploring.emulation_report import REFUSALS, Refusal, refusals_in
 from shoal.cli.exploring.observation import observing
-from shoal.cli.exploring.runs import Injection, Observation
+from shoal.cli.exploring.runs import Injection, Observation, Step
 from shoal.cli.exploring.saved_keys import SavedKeys
 from shoal.cli.network.addresses import LOCAL_HOST
 from shoal.cli.throwaway.server import Throwaway
@@ -35,6 +37,8 @@ class Actions:
         self._commands: list[tuple[str, ...]] | None = None
         self._observing = ExitStack()
         self._observation = Observation()
+        self._emulating = ExitStack()
+        self._refusals: Rule | None = None
         self._first_keys: SavedKeys | None = None
         self._never_fired_at_first: list[str] | None = None
         """Set once the command is run again. A rerun may end before the command's own faults fire."""
@@ -49,7 +53,7 @@ class Actions:
         """Kill the nodes. Returns all faults that never fired, also those whose error a script ignored."""
         for process in self._processes.values():
             process.kill()  # a busy node would delay the end of its rules
-        with suppress(Error), self._recording, self._observing:
+        with suppress(Error), self._emulating, self._recording, self._observing:
             self.do_clear_faults()
         return self._never_fired if self._never_fired_at_first is None else self._never_fired_at_first
 
@@ -79,6 +83,15 @@ class Actions:
         for process in self._processes.values():
             process.call("SCRIPT", "FLUSH")
         keys.restore()
+
+    # --- emulation ---------------------------------------------------------------------------------
+
+    def do_record_refusals(self) -> None:
+        self._refusals = self._emulating.enter_context(closing(Rule(None, REFUSALS)))
+        self._emulating.enter_context(on_all_nodes(self._refusals))
+
+    def do_read_refusals(self) -> list[Refusal]:
+        return refusals_in(map(Step, self._refusals.read() if self._refusals else ()))
 
     # --- commands and the clock --------------------------------------------------------------------
 

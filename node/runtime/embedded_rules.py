@@ -12,6 +12,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+from shoal.node.server.emulation.emulation import Refusal
 from shoal.node.server.faults.interceptor import Faults
 from shoal.node.server.faults.state import Fault
 from shoal.node.server.server import Server
@@ -20,6 +21,7 @@ from shoal.support.own_connections import is_own
 
 class Rules:
     def __init__(self, server: Server, directory: Path) -> None:
+        self._emulation = server.gates.emulation
         self._faults = Faults(
             server,
             lambda path: _append(path, b"."),
@@ -28,8 +30,19 @@ class Rules:
 
     def change(self, rules: list[dict[str, Any]], *, is_reset: bool) -> None:
         paths = [rule["path"] for rule in rules if rule["kind"] == "record"]
-        faults = [Fault(**rule) for rule in rules if rule["kind"] != "record"]
+        faults = [Fault(**rule) for rule in rules if rule["kind"] not in ("record", "refusals")]
+        if self._emulation is not None:
+            reports = [rule["path"] for rule in rules if rule["kind"] == "refusals"]
+            self._emulation.on_refusal = partial(_record_refusal, reports, str(self._emulation.release))
         self._faults.change(faults, partial(_record, paths) if paths else None, is_reset=is_reset)
+
+
+def _record_refusal(paths: list[str], release: str, refusal: Refusal) -> None:
+    """Record a command with only the fields that its report needs."""
+    feature = f"{refusal.feature} in a script" if refusal.is_in_script else refusal.feature
+    words = [word.decode("utf-8", "surrogateescape") for word in refusal.argv]
+    unused = {"keys": [], "far_patterns": [], "database": 0, "is_clustered": False}
+    _record(paths, {"words": words, "refusal": [release, feature, str(refusal.needs)], **unused})
 
 
 def _record(paths: list[str], command: dict[str, Any]) -> None:
