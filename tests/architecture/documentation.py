@@ -35,6 +35,7 @@ from shoal.node.commands.spec import Arg
 from shoal.node.server.commands.debug import _SUBCOMMANDS as DEBUG_SUBCOMMANDS
 from shoal.node.server.config.config import DIRECTIVES
 from shoal.node.server.config.portability import own_names
+from shoal.support.releases import TOOL_NAME
 from tests.architecture.source_index import DIRECTORIES, ROOT, SourceIndex, files, product_index
 
 _ABBREVIATIONS = (
@@ -44,10 +45,12 @@ _ABBREVIATIONS = (
 _PLACEHOLDERS = "ARG HOST IMAGE OLD PID PORT PWD REDIS SECRET SHOAL"
 _OTHER_PROGRAMS = "--cluster BASE CONT EXIT EXTRAS PYTHONPATH STOP docker down pip pipx pytest redis-cli uv"
 _EXAMPLES = "GREET TAG ADD FIND"
+_NOT_IN_SHOAL = "CLUSTERSCAN STRALGO"
 _ERROR_CODES = "DENIED NOGROUP"  # the index of the source misses those in bytes
 FOREIGN = {
     *f"{_ABBREVIATIONS} {_PLACEHOLDERS} {_OTHER_PROGRAMS} {_EXAMPLES}".split(),
     *_ERROR_CODES.split(),
+    *_NOT_IN_SHOAL.split(),
     *(
         "kubectl",
         "dnsLookup",
@@ -199,7 +202,8 @@ def _identifier_exists(name: str) -> bool:
         in_plugin = f'"{name}"' in (ROOT / "cli/pytest_plugin/plugin.py").read_text()
         return in_cli or in_plugin or name[2:] in DIRECTIVE_NAMES or f'"{name}"' in _tool_sources()
     if re.fullmatch(r"[a-z]+(-[a-z*]+)+", name):
-        return name == "shoal-server" or bool(fnmatch.filter(DIRECTIVE_NAMES | DIRECTIVE_VALUES, name))
+        is_directive = bool(fnmatch.filter(DIRECTIVE_NAMES | DIRECTIVE_VALUES, name))
+        return name in ("shoal-server", TOOL_NAME) or is_directive
     if name.startswith("shoal."):
         try:
             return find_spec(name) is not None
