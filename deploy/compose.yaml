@@ -34,6 +34,7 @@ x-node: &node
     --cluster-external-port 6390 --cluster-announce-client-ipv4 ${SHOAL_HOST:-127.0.0.1}
     --cluster-preferred-endpoint-type ${SHOAL_ENDPOINT:-hostname}
     --requirepass '${SHOAL_PASSWORD:-''}' --masterauth '${SHOAL_PASSWORD:-''}'
+    --emulate '${SHOAL_EMULATE:-''}'
   read_only: true
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]

@@ -19,6 +19,7 @@ x-node: &node
     --cluster-plain-split-transactions yes --cluster-require-full-coverage no
     --cluster-secret ${SHOAL_SECRET:?put a random SHOAL_SECRET into .env beside this file}
     --requirepass '${SHOAL_PASSWORD:-''}' --masterauth '${SHOAL_PASSWORD:-''}'
+    --emulate '${SHOAL_EMULATE:-''}'
   environment:
     REDISCLI_AUTH: "${SHOAL_PASSWORD:- }"  # blank means none; podman-compose 1.0 cannot parse an empty default
     SHOAL_TARGET: "127.0.0.1:6379"

@@ -30,6 +30,7 @@ x-node: &node
     --cluster-durable-replicas 1 --appendonly yes --repl-diskless-sync-delay 0 --metrics-port 9121
     --cluster-preferred-endpoint-type hostname --cluster-resolve-hostnames yes --shutdown-on-sigterm failover
     --cluster-plain-port 6380
+    --emulate '${SHOAL_EMULATE:-''}'
   read_only: true
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]

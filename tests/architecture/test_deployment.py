@@ -88,6 +88,12 @@ def test_the_password_is_optional(services: dict[str, Any], environment: dict[st
     assert config.requirepass == config.masterauth == environment.get("SHOAL_PASSWORD", "")
 
 
+@pytest.mark.parametrize("environment", [{}, {"SHOAL_EMULATE": "redis:7.0"}])
+def test_emulation_is_optional(services: dict[str, Any], environment: dict[str, str]) -> None:
+    config = config_from(command_of(services["node-0"], **environment).directives)
+    assert config.emulate == environment.get("SHOAL_EMULATE", "")
+
+
 @pytest.mark.parametrize("name", ["compose.yaml", "self-managing/compose.yaml"])
 def test_no_variable_has_an_empty_default(name: str) -> None:
     """podman-compose 1.0 would not substitute it, and its name would become the password."""

@@ -28,7 +28,8 @@ def test_compose_joins_three_nodes_under_the_names_that_they_announce() -> None:
     compose = yaml.safe_load((SINGLE_SHARD / "compose.yaml").read_text())
     nodes = {name: service for name, service in compose["services"].items() if name.startswith("node-")}
     for name, node in nodes.items():
-        assert_is_durable_single_shard([*shlex.split(node["entrypoint"])[1:], *node["command"]])
+        entrypoint = node["entrypoint"].replace("${SHOAL_EMULATE:-''}", "")
+        assert_is_durable_single_shard([*shlex.split(entrypoint)[1:], *node["command"]])
         assert node["command"] == ["--cluster-announce-hostname", name]
     (build,) = (service["build"] for service in compose["services"].values() if "build" in service)
     assert (SINGLE_SHARD / build["context"] / build["dockerfile"]).is_file()
