@@ -71,7 +71,8 @@ async def test_the_figures_are_those_of_the_clients_even_after_a_restart(tmp_pat
             assert [(each.code, each.count) for each in overview.error_replies] == [("ERR", 1)]
             assert (sample.hit_percent, sample.keys) == (25, 1)
             assert sample.slowest_us >= sample.latency_us > 0
-            slow = [each.command for each in overview.slow_log if each.command not in ("PING", "SAVE")]
+            others = ("PING", "HELLO", "SAVE")
+            slow = [each.command for each in overview.slow_log if not each.command.startswith(others)]
             assert slow == ["GET c", "GET b", "GET a", r"GET \x1b<b>", r"SET \x1b<b> 1"]
 
             node.ask("INFO")  # as a second dashboard does
