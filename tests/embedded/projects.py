@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import os
 import re
+import shutil
 import subprocess
 import sys
 from pathlib import Path
+from tempfile import TemporaryDirectory
 
 from tests.patience import DEADLINE_SECONDS
 
@@ -36,3 +38,10 @@ def extract(page: str, directory: Path) -> None:
     """Save each code block that starts with the name of a file."""
     for name, source in re.findall(r"```\w+\n# (\S+)\n(.*?)```", (DOCS / page).read_text(), re.DOTALL):
         (directory / name).write_text(source)
+
+
+def run_suite(name: str, *arguments: str, status: int = 0) -> str:
+    """Run pytest on a copy of a file in suites/."""
+    with TemporaryDirectory() as directory:  # short enough for the Unix socket of pytest-redis
+        shutil.copy(Path(__file__).parent / "suites" / name, directory)
+        return run_pytest(Path(directory), name, *arguments, status=status)

@@ -8,7 +8,7 @@ import pytest
 
 import shoal
 from tests.cli.runs import Place
-from tests.embedded.test_plugin import run_suite
+from tests.embedded.projects import run_suite
 
 pytestmark = pytest.mark.processes
 

@@ -3,23 +3,15 @@
 from __future__ import annotations
 
 import re
-import shutil
 from pathlib import Path
-from tempfile import TemporaryDirectory
 
 import pytest
 
 from shoal.cli.pytest_plugin.variables import means_same_server, parse_variable
-from tests.embedded.projects import run_pytest, run_python
+from tests.embedded.projects import run_pytest, run_python, run_suite
 from tests.ports import free_port
 
 pytestmark = pytest.mark.processes
-
-
-def run_suite(name: str, *arguments: str, status: int = 0) -> str:
-    with TemporaryDirectory() as directory:  # short enough for the Unix socket of pytest-redis
-        shutil.copy(Path(__file__).parent / "suites" / name, directory)
-        return run_pytest(Path(directory), name, *arguments, status=status)
 
 
 def test_tests_do_not_affect_each_other() -> None:
