@@ -73,12 +73,12 @@ GCC_EFFORTS = {"hot": [], "usual": [f"-fno-{name}" for name in COSTLY_PASSES.spl
 # Every command passes through these, or they have tight loops.
 HOT_MODULES = """
     btree call client_input commands dispatch hash_index hll_loops indexed_table key_table lzf_codec
-    timer_heap timing transactions
+    text_loops timer_heap timing transactions
 """
 # These run rarely, or spend their time in calls to Python.
 COLD_MODULES = """
     acceptor array_elements arrays block_timeouts class_attributes
-    keyspace_state library lua meter stream_node_loops stream_producer_loops
+    keyspace_state library lua meter node_loops stream_node_loops stream_producer_loops
     stream_radix_tree table_values
 """
 MODULES_PER_WORKER = 30  # Cython leaves about 12 MB of garbage for each

@@ -21,7 +21,11 @@ def take_or_wait(
     timeout_ms: int,
     destination: bytes | None = None,
 ) -> Reply:
-    """Call `take` on the first key that exists, or block until one does."""
+    """Call `take` on the first key that exists, or block until one does.
+
+    `destination` is the key that BLMOVE pushes to. Where it cannot block, such a move replies with a null
+    string instead of a null array.
+    """
 
     def serve(_ready: bytes) -> Reply:
         for key in keys:  # the order of the keys decides, not which became ready first

@@ -37,10 +37,15 @@ class Budget:
     )
 
     def __init__(self, *, work: int = 0, size: int = 0, error: str | None = None) -> None:
-        self._max_work, self._max_size, self._error = work or math.inf, size or math.inf, error
+        self._max_work = work or math.inf
+        self._max_size = size or math.inf
+        self._error = error
         self._clock: Callable[[], int] | None = None
-        self._deadline_ns, self._late = 0, TIMED_OUT
+        self._deadline_ns = 0
+        self._late = TIMED_OUT
+        """The error text for a missed deadline."""
         self._check_at: float = work if work and work < CHECK_EVERY else CHECK_EVERY
+        """The amount of work after which `spend` tests the limits next."""
         self.work = 0
         """The units that have been spent."""
         self.size = 0
@@ -50,22 +55,23 @@ class Budget:
     def for_read(
         cls, call: Call, *, timeout_ms: int = 0, work: int = 0, size: int = 0, error: str | None = None
     ) -> Budget:
-        """The time starts now."""
+        """Return the budget of a read. Its time starts now."""
         budget = cls(work=work, size=size, error=error)
         budget.limit_time(call, timeout_ms * 1_000_000)
         return budget
 
     @classmethod
     def for_write(cls, call: Call, *, work: int = 0, size: int = 0, error: str | None = None) -> Budget:
-        """It has no clock, so the same write on the same data always ends in the same way.
+        """Return the budget of a write. It has no clock, so the same data always gives the same result.
 
         A write from the primary or the AOF has no limits: it was accepted, maybe by a release with others.
         """
         return cls() if call.is_replaying else cls(work=work, size=size, error=error)
 
     def limit_time(self, call: Call, nanoseconds: int, error: str = TIMED_OUT) -> None:
-        """Give a read this much time from now on, as for its next step."""
-        self._clock, self._late = call.clock_ns if nanoseconds else None, error
+        """Give a read this much time from now on, as for its next step. 0 removes the limit."""
+        self._clock = call.clock_ns if nanoseconds else None
+        self._late = error
         self._deadline_ns = call.clock_ns() + nanoseconds if nanoseconds else 0
 
     def spend(self, work: int = 1, size: int = 0) -> bool:

@@ -72,6 +72,9 @@ class Call:
 
     `propagated` holds the commands that go to replicas and the AOF instead of the original. With None, the
     original is propagated if it changed anything.
+
+    The methods that concern the client or the cluster describe a standalone node without limits here. The
+    server's session is a subclass that overrides them.
     """
 
     __slots__ = ("db", "encoding_limits", "keyspace", "propagated", "replays_own_data", "rng")
@@ -83,6 +86,7 @@ class Call:
         self.encoding_limits = encoding_limits
         self.propagated: list[tuple[bytes, ...]] | None = None
         self.replays_own_data = False
+        """Whether the replayed command came with the prefix OWN-DATA. See `propagate_data`."""
 
     @property
     def now_ms(self) -> int:
@@ -104,7 +108,7 @@ class Call:
         return self.keyspace.is_replaying
 
     obeys_stream = is_replaying
-    """Its first name, which plug-ins were promised. So it gives no warning."""
+    """The former name of `is_replaying`. Plug-ins were promised it, so it gives no deprecation warning."""
 
     def propagate(self, *args: bytes) -> None:
         """Propagate this command instead of the original. Several are wrapped in a transaction.
@@ -151,7 +155,7 @@ class Call:
         return {}
 
     def change_directive(self, name: str, text: str) -> None:
-        """For `Setting.set`."""
+        """Set a directive while the node runs, for a plug-in's `Setting.set`."""
         raise CommandError("ERR there is no configuration to change")
 
     @property
@@ -164,14 +168,17 @@ class Call:
 
     @property
     def has_own_data(self) -> bool:
-        """Whether the command uses its database's own `ModuleData`. See `cluster_mode/own_data.py`."""
+        """Whether the command uses its database's own `ModuleData`, instead of that of the dataset.
+
+        A replayed command follows the primary's choice. See `cluster_mode/own_data.py`.
+        """
         return self.replays_own_data if self.keyspace.is_replaying else self.db.has_own_data
 
     def check_replicas_keep_own_data(self) -> None:
-        """Call this before a database gets such data. Raises CommandError if a failover would lose it."""
+        """Raise CommandError if a failover would lose a database's own data. Call it before creating any."""
 
     def propagate_data(self, *args: bytes) -> None:
-        """`propagate` a change to data that `is_per_database`."""
+        """`propagate` a change to module data, with the prefix OWN-DATA if that is the database's own."""
         self.propagate(*((OWN_DATA, *args) if self.has_own_data else args))
 
     def module_data(self, cls: type[D]) -> D:
@@ -183,7 +190,7 @@ class Call:
         return cast(D, self.keyspace.own_data[self.db.index][cls])
 
     def shared_data(self, cls: type[D]) -> D:
-        """`module_data` as in database 0."""
+        """Return the `module_data` that belongs to the whole dataset. It is created on first use."""
         data = self.keyspace.module_data.get(cls)
         if data is None:
             if cls not in DATA_CLASSES.values():
@@ -245,6 +252,7 @@ class Call:
     def run_in_steps(self, steps: Steps | Preparation) -> Reply:
         """Run a long read between other clients' commands. The command must return the result.
 
+        Steps of a `Preparation` return a function, which is then called for the reply.
         Where a client cannot wait, as in a transaction or a script, the steps follow each other at once.
         """
         try:

@@ -13,9 +13,10 @@ Words = list[bytes]
 
 def _set(argv: Words) -> Words:
     """Drop comparisons, which held on the primary. Redis takes a second condition after one; we do not."""
-    if len(argv) <= 5:
+    if len(argv) <= 5:  # no room for a second condition
         return argv
-    kept, rest = argv[:3], iter(argv[3:])
+    kept = argv[:3]
+    rest = iter(argv[3:])
     for arg in rest:
         if arg.upper() in COMPARISONS:
             next(rest, None)

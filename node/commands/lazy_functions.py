@@ -12,7 +12,8 @@ class LazyFunction:
     """Stands for a function of a module that may not have been imported."""
 
     def __init__(self, module: str, name: str) -> None:
-        self.__module__, self.__name__ = module, name
+        self.__module__ = module
+        self.__name__ = name
 
     @property
     def is_imported(self) -> bool:

@@ -53,7 +53,10 @@ class StringOptions:
 
 
 def parse_string_options(words: Sequence[bytes], allowed: frozenset[bytes]) -> StringOptions:
-    """Raises CommandError for an unknown option, a missing operand or conflicting options."""
+    """Parse the options of SET, GETEX or MSETEX. `allowed` has those that the command takes.
+
+    Raises CommandError for an unknown option, a missing operand or conflicting options.
+    """
     options = StringOptions()
     rest = iter(words)
     for word in rest:

@@ -20,9 +20,11 @@ class Origin(NamedTuple):
     only_in: Literal["", "valkey", "shoal"] = ""
     """With "valkey", `since` is a version of Valkey. Shoal's own commands work under any emulation."""
     is_opt_in: bool = False
-    """Whether Shoal accepts and documents the option only while it emulates Valkey."""
+    """Whether Shoal has the command or option only while it emulates a server that has it."""
+    removed_in: str = ""
+    """The first version of Redis that no longer has the command. Then no Valkey has it."""
     error: str = "ERR syntax error"
-    """The reply of a server without the option. It may cite the offending `{word}`, and `{subcommand}`."""
+    """The reply of a server without the option. It may cite `{command}`, `{subcommand}` and `{word}`."""
 
 
 DEFAULT_ORIGIN = Origin()
@@ -39,10 +41,21 @@ class Form(NamedTuple):
     """A newer way to call a command that no keyword marks, such as a second pattern for CONFIG GET."""
 
     description: str
-    """It follows the command's name in reports."""
+    """The text that names this form in a report, after the command's name."""
     origin: Origin
     find: Callable[[Sequence[bytes]], bytes | None]
     """Takes the arguments after the command's name. Returns one that makes the form, or None."""
+    is_only_in_scripts: bool = False
+
+
+def in_scripts_since(redis: str, *, valkey: str = "") -> Form:
+    """Return the form of a command that scripts could not always call."""
+    origin = Origin(redis, valkey, error="ERR This Redis command is not allowed from script")
+    return Form("", origin, lambda arguments: arguments[0], is_only_in_scripts=True)
+
+
+BLOCKING_IN_SCRIPT = in_scripts_since("7.2.0")
+"""Newer servers let a script call a blocking command, which then returns at once."""
 
 
 def beyond(count: int) -> Callable[[Sequence[bytes]], bytes | None]:

@@ -18,8 +18,11 @@ COMMANDS: dict[bytes, CommandSpec] = {}
 
 _BUILT_IN_MODULES = "shoal.node.modules"
 """A plug-in may take over the names of this package's commands."""
+OPT_IN_COMMANDS: dict[bytes, CommandSpec] = {}
+"""Commands of other servers that a node has only with the directive `emulate`. See `Origin.is_opt_in`."""
+
 _LATER_COMMANDS = ("CLIENT|CAPA", "CLUSTER|FLUSHSLOT", "TRIMSLOTS", "XCFGSET", "XIDMPRECORD", "XNACK")
-"""It may also take these and those of arrays, because earlier releases left them free."""
+"""A plug-in may also take these and the array commands, because earlier releases left the names free."""
 
 PLUG_INS: dict[str, str] = {}
 """The plug-ins that have registered commands or described themselves: name -> file."""
@@ -58,7 +61,8 @@ def command(
     """Declare a command (`GET`) or a subcommand (`CONFIG|GET`, after its `container`).
 
     `arity` counts the name (and the subcommand's name): negative means at least. `acl` names
-    categories beyond those that follow from flags and group. `runs_on` and `merged` are for plain ports.
+    categories beyond those that follow from flags and group. `runs_on` and `merged` tell the proxy on a
+    plain port where to run a command without keys, and how to merge the replies.
     """
 
     def register(handler: H) -> H:
@@ -84,7 +88,7 @@ def command(
                 is_shard_query=is_shard_query,
                 handler=handler,
                 runs_on=runs_on
-                or _implied_place(name, handler, flags, is_for_nodes=internal and bool(permission_of)),
+                or _default_runs_on(name, handler, flags, is_for_nodes=internal and bool(permission_of)),
                 merged=merged,
                 origin=origin,
                 forms=forms,
@@ -95,8 +99,13 @@ def command(
     return register
 
 
-def _implied_place(name: str, handler: Handler, flags: Flag, *, is_for_nodes: bool) -> RunsOn | None:
-    """A built-in command inherits only a refusal, because a wrong default would give partial answers."""
+def _default_runs_on(name: str, handler: Handler, flags: Flag, *, is_for_nodes: bool) -> RunsOn | None:
+    """Return where the proxy runs a command that does not declare it, or None.
+
+    A command that only nodes send is refused. A subcommand inherits its container's refusal. Any other value
+    is inherited only by a plug-in's command that does not write: a wrong default would give partial answers,
+    so a built-in command must declare its own.
+    """
     if is_for_nodes:
         return RunsOn.USUAL_PORT
     parent = COMMANDS.get(name.rpartition("|")[0].lower().encode())
@@ -133,22 +142,25 @@ def container(
 
 def add(spec: CommandSpec) -> None:
     """Put a declaration into the table; ValueError if its name is taken or its container is missing."""
-    _check_place(spec)
+    _check_runs_on(spec)
     parent, _, child = spec.name.lower().encode().partition(b"|")
     if not child:
-        table, key = COMMANDS, parent
+        table = OPT_IN_COMMANDS if spec.origin.is_opt_in else COMMANDS
+        key = parent
     elif parent in COMMANDS:
-        table, key = COMMANDS[parent].subcommands, child
+        table = COMMANDS[parent].subcommands
+        key = child
     else:
         raise ValueError(f"{spec.name}: declare the container {parent.decode()!r} first")
     if key in table:
-        _give_up(table[key])
+        _release_name(table[key])
     table[key] = spec
     if spec.plug_in is not None and plug_in_name(spec) == spec.plug_in:
         PLUG_INS[spec.plug_in] = _file_of(spec.plug_in)
 
 
-def _check_place(spec: CommandSpec) -> None:
+def _check_runs_on(spec: CommandSpec) -> None:
+    """Raise ValueError unless `runs_on` fits the command's `merged`, its flags and its origin."""
     place = spec.runs_on
     if (spec.merged is not None) != (place is not None and place.is_several):
         raise ValueError(f"{spec.name}: declare `merged` if and only if it runs on several nodes")
@@ -161,8 +173,8 @@ def _check_place(spec: CommandSpec) -> None:
         raise ValueError(f"{spec.name}: a write needs ANY_SHARD, ONLY_SHARD or ALL_SHARDS")
 
 
-def _give_up(old: CommandSpec) -> None:
-    """Free a name for a plug-in, or raise ValueError.
+def _release_name(old: CommandSpec) -> None:
+    """Let a plug-in replace a built-in command that allows it. Raises ValueError for any other duplicate.
 
     The array commands go together. Otherwise an AOF would rebuild an array with the plug-in's ARMSET.
     """
@@ -179,7 +191,9 @@ def _is_for_arrays(spec: CommandSpec) -> bool:
 
 def describe_plug_in(package: str, *, name: str, version: int) -> None:
     """Set what MODULE LIST reports for a module or package. Call it with `__name__`, before any command."""
-    PLUG_IN_NAMES[package], PLUG_IN_VERSIONS[name], PLUG_INS[name] = name, version, _file_of(package)
+    PLUG_IN_NAMES[package] = name
+    PLUG_IN_VERSIONS[name] = version
+    PLUG_INS[name] = _file_of(package)
 
 
 def plug_in_name(spec: CommandSpec) -> str | None:
@@ -195,6 +209,11 @@ def is_from(spec: CommandSpec, package: str) -> bool:
 
 def _file_of(module: str) -> str:
     return getattr(sys.modules.get(module), "__file__", None) or ""
+
+
+def with_opt_in_commands() -> dict[bytes, CommandSpec]:
+    """Return the commands of a node that emulates. A plug-in's command keeps its name."""
+    return COMMANDS | {name: spec for name, spec in OPT_IN_COMMANDS.items() if name not in COMMANDS}
 
 
 def find(words: list[bytes]) -> CommandSpec | None:

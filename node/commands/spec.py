@@ -61,16 +61,19 @@ class KeyUse(IntFlag):
 
 
 class RunsOn(Enum):
-    """Where a plain port runs a command without keys. One with keys goes to their owner."""
+    """Where the proxy on a plain port runs a command without keys. One with keys goes to their owner.
+
+    A plain port serves clients without cluster support. A *whole* database lives on one shard.
+    """
 
     ENTRY = auto()
-    """The node that the client has reached. It is about the connection, so a transaction cannot hold it."""
+    """The proxy node itself. The command is about the connection, so a transaction cannot hold it."""
     ANY_NODE = auto()
     """The proxy node, or in a transaction its primary."""
     ANY_SHARD = auto()
     """One primary of the database. All would answer alike, or it asks the others itself."""
     ONLY_SHARD = auto()
-    """The primary of a whole database. It is refused in a spread one."""
+    """The primary of a whole database. The command is refused in a sharded one."""
     ALL_SLOTS = auto()
     """Each slot of the database, exactly once. Not for plug-ins."""
     DATABASE_SHARDS = auto()
@@ -92,6 +95,7 @@ class RunsOn(Enum):
 
     @property
     def is_several(self) -> bool:
+        """Whether the command runs on several nodes, so that their replies must be merged."""
         return RunsOn.ALL_SLOTS.value <= self.value <= RunsOn.ALL_SHARDS.value
 
 
@@ -169,6 +173,7 @@ class KeySpec:
         return list(range(first, first + count * self.step, self.step))
 
     def _start(self, argv: Sequence[bytes]) -> int | None:
+        """Return the position at which the keys or their count begin, or None if the keyword is missing."""
         if self.keyword is None:
             return self.begin
         if self.begin > 0:
@@ -181,6 +186,7 @@ class KeySpec:
         return None
 
     def _range_end(self, start: int, size: int) -> int:
+        """Return the last position of a range that begins at `start`, among `size` arguments."""
         if self.last >= 0:
             return min(start + self.last, size - 1)
         if self.limit > 1:
@@ -281,7 +287,7 @@ class CommandSpec:
     merged: Merged | None = None
     origin: Origin = DEFAULT_ORIGIN
     forms: tuple[Form, ...] = ()
-    """These two say what other servers lack, for the directive `emulate`. Not for plug-ins."""
+    """`origin` and `forms` say what other servers lack, for the directive `emulate`. Not for plug-ins."""
 
     @cached_property
     def full_name(self) -> str:
@@ -301,7 +307,10 @@ class CommandSpec:
 
     @cached_property
     def needs_whole_database(self) -> bool:
-        """Whether one shard's reply would pass for that of a spread database. INFO says what it lacks."""
+        """Whether one shard's reply would be mistaken for that of a whole sharded database.
+
+        INFO is exempt, because its reply says what it lacks.
+        """
         place = self.runs_on
         return place is not None and (place.is_several or place is RunsOn.ONLY_SHARD) and self.name != "INFO"
 

@@ -39,6 +39,7 @@ def parse_timeout_ms(text: bytes, now_ms: int) -> int:
 
 
 def _checked(timeout_ms: int, now_ms: int) -> int:
+    """Return a timeout, unless it is negative or its deadline would not fit in 64 bits."""
     if timeout_ms < 0:
         raise CommandError(NEGATIVE)
     if timeout_ms > INT64_MAX - now_ms:

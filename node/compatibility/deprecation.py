@@ -25,13 +25,15 @@ def report_to(log: Callable[[str], None]) -> None:
 
 
 def warn(former: str, current: str) -> None:
+    """Warn and log that a former name was used, once for each name, at the caller's file and line."""
     if former in _reported:
         return
     frame = sys._getframe()
     while frame.f_back and f"{frame.f_globals.get('__name__')}.".startswith(_NOT_THE_USER):
         frame = frame.f_back
     text = f"{former} is deprecated; use {current} instead"
-    file, line = frame.f_code.co_filename, frame.f_lineno
+    file = frame.f_code.co_filename
+    line = frame.f_lineno
     _reported[former] = f"{file}:{line}: DeprecationWarning: {text}"
     for log in _logs:
         log(_reported[former])

@@ -9,12 +9,14 @@ from shoal.node.dataset.observers import ALL_CHANGES, Change, KeyEvent, KeyObser
 
 
 class Listener(KeyObserver):
+    """An observer that passes the changes of keys to a plug-in's function."""
+
     def __init__(self, call: Callable[..., None]) -> None:
         self.call = call
 
     @classmethod
     def replace(cls, keyspace: Keyspace, call: Callable[..., None] | None) -> None:
-        """A keyspace has at most one listener of each class."""
+        """Replace the keyspace's listener of this class with one for `call`, or remove it for None."""
         for observer in list(keyspace.observers.of[Change.WRITTEN]):
             if type(observer) is cls:
                 keyspace.observers.discard(observer)
@@ -23,12 +25,16 @@ class Listener(KeyObserver):
 
 
 class EventListener(Listener):
+    """Calls its function with the database, the name and the key of each keyspace event."""
+
     def key_changed(self, event: KeyEvent) -> None:
         if event.name is not None:
             self.call(event.database.index, event.name, event.key)
 
 
 class ChangeListener(Listener):
+    """Calls its function with each changed key, or with None if all keys are replaced, except by SWAPDB."""
+
     changes = ALL_CHANGES - {Change.BOOKKEEPING, Change.LOADED}
 
     def key_changed(self, event: KeyEvent) -> None:

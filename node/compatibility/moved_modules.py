@@ -146,7 +146,10 @@ PATHS |= {
 
 
 class MovedModuleImporter(Loader):
-    """The last entry of `sys.meta_path`, so it sees only the names that no file has."""
+    """Imports a module by its former path.
+
+    It is the last entry of `sys.meta_path`, so it sees only the names that no file has.
+    """
 
     def find_spec(self, name: str, path: object = None, target: object = None) -> ModuleSpec | None:
         return ModuleSpec(name, self) if name in PATHS else None
@@ -155,7 +158,9 @@ class MovedModuleImporter(Loader):
         """Use the default module type."""
 
     def exec_module(self, module: ModuleType) -> None:
+        """Install the former names, warn, and put today's module in the place of the empty one."""
         import_module(PACKAGE + "compatibility.old_names").install()
-        former, current = module.__name__, PATHS[module.__name__]
+        former = module.__name__
+        current = PATHS[module.__name__]
         warn(former, "shoal.plugin" if ".compatibility." in current else current)
         sys.modules[former] = import_module(current)  # what the import then returns

@@ -70,6 +70,7 @@ class OldDatabase(Database):
 
 
 def _accesses_near(database: Database, key: bytes) -> AccessView:
+    """Return a view of the last accesses in the key's group of slots."""
     return AccessView(database, slots_of_group(key_slot(key) >> GROUP_SHIFT))
 
 
@@ -109,19 +110,23 @@ class OldKeyspace(Keyspace):
 
 class OldStream(Stream):
     def entries_backwards(self, start: int = 0, end: int = MAX_ID) -> Iterator[Entry]:
+        """Yield the entries with ids from `end` down to `start`, reading a hundred at a time."""
         while found := self.read_backwards(start, end, 100):
             yield from found
             end = found[-1][0] - 1
 
 
 def shown(entries: Iterable[Entry], count: int | None = None) -> list[Reply]:
+    """Format at most `count` stream entries as a reply."""
     return format_entries(islice(entries, count))
 
 
 OLD_FUNCTIONS = {"shown": shown}
+"""The former functions of modules that are more than another name for a function of today's."""
 OLD_MEMBERS: dict[type, dict[str, Any]] = {
     old.__bases__[0]: {name: member for name, member in vars(old).items() if not name.startswith("__")}
     for old in (OldDatabase, OldKeyspace, OldStream)
 }
+"""For each of today's classes, the members to add to it, by name."""
 if IS_COMPILED:
     OLD_MEMBERS[SortedSet] = {"order": property(ScoreOrder)}

@@ -94,6 +94,8 @@ def install() -> None:
 
 
 def _add_to_module(module: ModuleType, names: dict[str, str]) -> None:
+    """Give a module a `__getattr__` that resolves each former name to its current one, with a warning."""
+
     def find(name: str) -> object:
         if name == "__all__":  # for `import *`
             return [*(each for each in vars(module) if not each.startswith("_")), *names]
@@ -106,8 +108,13 @@ def _add_to_module(module: ModuleType, names: dict[str, str]) -> None:
 
 
 def _add_to_class(owner: type, former: str, current: str) -> None:
+    """Add the member `former` to a class. It warns, and then acts as `current`.
+
+    `current` is a member in `old_methods.py`, or else one of the class itself.
+    """
     member = OLD_MEMBERS.get(owner, {}).get(current) or _method_or_attribute(owner, current)
-    name, new_name = f"{owner.__name__}.{former}", f"{owner.__name__}.{current}"
+    name = f"{owner.__name__}.{former}"
+    new_name = f"{owner.__name__}.{current}"
     warning = partial(_with_warning, name, REPLACED.get(new_name, new_name))
     if isinstance(member, property):
         member = property(warning(member.__get__), warning(member.__set__))
@@ -120,12 +127,15 @@ def _add_to_class(owner: type, former: str, current: str) -> None:
 
 
 def _method_or_attribute(owner: type, name: str) -> Any:
+    """Return a class's method, or else a property that reads and writes the instance's attribute."""
     if callable(method := getattr(owner, name, None)):
         return method
     return property(attrgetter(name), lambda instance, value: setattr(instance, name, value))
 
 
 def _with_warning(name: str, advice: str, function: Callable[..., Any]) -> Callable[..., Any]:
+    """Wrap a function so that a call first warns that `name` is deprecated in favor of `advice`."""
+
     @wraps(function)
     def call(*arguments: Any, **options: Any) -> Any:
         warn(name, advice)

@@ -20,7 +20,8 @@ class _View(Mapping[bytes, T]):
     """The keys of some slots. Assignment works only for keys that exist."""
 
     def __init__(self, database: StoredKeys, slots: range) -> None:
-        self._database, self._slots = database, slots
+        self._database = database
+        self._slots = slots
 
     def __len__(self) -> int:
         return sum(map(self._database.count_in_slot, self._slots))
@@ -44,6 +45,7 @@ class ValueView(_View[Value]):
         self._database.store.replace(key, value)
 
     def put(self, key: bytes, value: Value) -> bool:
+        """Replace the value of an existing key. Returns False, which means that the key is not new."""
         self[key] = value
         return False
 
@@ -60,7 +62,8 @@ class AccessView(_View[int]):
 
     def __setitem__(self, key: bytes, steady_ms: int) -> None:
         """Record an access at this time."""
-        store, settings = self._database.store, self._database.keyspace.lfu_settings
+        store = self._database.store
+        settings = self._database.keyspace.lfu_settings
         before_ms, frequency = store.last_access(key) or (steady_ms, NEW)
         if settings is not None:
             frequency = settings.increased(settings.decayed(frequency, steady_ms - before_ms))

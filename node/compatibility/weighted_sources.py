@@ -15,6 +15,8 @@ Aggregate = Callable[[float, float], float]
 
 @dataclass(slots=True)
 class Source:
+    """An input of a union, intersection or difference. A member of a plain set has the score 1."""
+
     members: SortedSet | SetValue
     weight: float = 1.0
 
@@ -26,6 +28,7 @@ class Source:
         return self.members if isinstance(self.members, SetValue) else self.members.scores
 
     def score(self, member: bytes) -> float | None:
+        """Return a member's weighted score, or None if the source lacks it."""
         if member not in self.table:
             return None
         return self.weight * (1.0 if isinstance(self.members, SetValue) else self.members.scores[member])
@@ -40,6 +43,7 @@ class Source:
 
 
 def _number(score: float) -> float:
+    """Return the score, or 0 for NaN, which adding opposite infinities or weighting one by 0 gives."""
     return 0.0 if math.isnan(score) else score
 
 
@@ -64,6 +68,7 @@ def union(sources: Sequence[Source], aggregate: Aggregate) -> dict[bytes, float]
 
 
 def intersection(sources: Sequence[Source], aggregate: Aggregate) -> Iterator[tuple[bytes, float]]:
+    """Yield the members that all sources have, each with the aggregate of its weighted scores."""
     smallest, *others = sorted(sources, key=len)
     for member, total in smallest.items():
         for other in others:

@@ -26,10 +26,14 @@ class _ArrayKeys(NewerKeys):
 
 
 def _digest(digest: int, value: ArrayValue) -> int:
-    """Redis mixes in every hole, which may take for ever. Here a long gap counts by its length."""
+    """Mix an array into a digest. A long gap counts by its length.
+
+    Redis mixes in every hole, which may take for ever.
+    """
     expected = 0
     for index, text in value.items():
-        holes, expected = index - expected, index + 1
+        holes = index - expected
+        expected = index + 1
         gap = repeat(b"(null)", holes) if holes <= _MAX_DIGESTED_HOLES else [b"(%d nulls)" % holes]
         digest = chain(chain_all(digest, gap), text)
     return digest

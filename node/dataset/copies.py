@@ -34,7 +34,10 @@ class CopyHolder(Protocol):
 
 
 class Copies:
-    """The holders of one keyspace. One counts for as long as it exists, because its buffers do."""
+    """The holders of copies in one keyspace.
+
+    A holder counts until it is garbage collected, because its buffers last that long.
+    """
 
     def __init__(self) -> None:
         self._holders: WeakKeyDictionary[CopyHolder, CopyJob] = WeakKeyDictionary()

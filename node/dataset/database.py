@@ -28,7 +28,8 @@ class Database(StoredKeys):
 
     def read_all(self, keys: Sequence[bytes]) -> list[Value | None]:
         """`read` each key, with a fast path for when none has expired and no miss is reported."""
-        keyspace, touch = self.keyspace, self.store.touch
+        keyspace = self.keyspace
+        touch = self.store.touch
         if keyspace.observers.misses or self.may_have_expired_keys():
             return [self.read(key) for key in keys]
         values = [touch(key) for key in keys]
@@ -66,7 +67,9 @@ class Database(StoredKeys):
     def observes_loaded(self, values: Iterable[Value]) -> bool:
         """Whether each of these values needs a `load`. Otherwise the store may take them as a batch."""
         observers = self.keyspace.observers.of
-        filters = *self.indexes.filters, *(observers[Change.LOADED] | observers[Change.CREATED]).values()
+        load_observers = observers[Change.LOADED] | observers[Change.CREATED]
+        filters = *self.indexes.filters, *load_observers.values()
+        # A filter judges a value by its class, so one value of each class is enough.
         samples = {type(value): value for value in values}.values() if filters else ()
         return any(keys.has_value(value) for keys in filters for value in samples)
 
@@ -106,10 +109,13 @@ class Database(StoredKeys):
 
     def expire_due(self, limit: int) -> int:
         """Delete up to `limit` expired keys and return how many. Only a primary calls this."""
-        keyspace, left = self.keyspace, limit
+        keyspace = self.keyspace
+        left = limit
         if self.store.next_expiry(keyspace.now_ms) is None:
             return 0
-        is_reported, filters = self._reports_expired_keys, self.indexes.filters
+        is_reported = self._reports_expired_keys
+        filters = self.indexes.filters
+        # The store deletes keys in bulk. It stops at a key that an index may have, which is deleted singly.
         while left and (found := self.store.next_expiry(keyspace.now_ms)):
             if not is_reported and (removed := self.store.remove_due(keyspace.now_ms, left, filters)):
                 keyspace.expired += removed
@@ -151,6 +157,7 @@ class Database(StoredKeys):
                     watcher.watched_key_changed()
         if removed:
             old = StoredKeys(self.keyspace, self.index)
+            # `old` takes the keys and the indexes, and leaves us its empty ones.
             self.exchange_keys(old)
             self.keyspace.data_bytes -= old.data_bytes
             if lazily:
@@ -163,15 +170,19 @@ class Database(StoredKeys):
         return removed
 
     def evict(self, keys: list[bytes], wanted_bytes: int) -> int:
-        """`drop` leading keys until they have freed this much. Returns how many."""
+        """`drop` keys from the start of the list until `wanted_bytes` are freed. Returns how many.
+
+        Keys that must be reported are dropped singly. The store deletes the runs between them in bulk.
+        """
         if not self._needs_dropped_keys:
             return self.store.remove_some(keys, wanted_bytes)
-        left_bytes, done = self.data_bytes - wanted_bytes, 0
-        singles = range(len(keys)) if self._reports_dropped_keys else self._indexed_positions(keys)
-        for stop in (*singles, len(keys)):
+        target_bytes = self.data_bytes - wanted_bytes
+        done = 0
+        reported = range(len(keys)) if self._reports_dropped_keys else self._indexed_positions(keys)
+        for stop in (*reported, len(keys)):
             if done < stop:
-                done += self.store.remove_some(keys[done:stop], self.data_bytes - left_bytes)
-            if done == len(keys) or self.data_bytes <= left_bytes:
+                done += self.store.remove_some(keys[done:stop], self.data_bytes - target_bytes)
+            if done == len(keys) or self.data_bytes <= target_bytes:
                 break
             self.drop(keys[done], "evicted")
             done += 1
@@ -184,6 +195,7 @@ class Database(StoredKeys):
 
     @property
     def _reports_dropped_keys(self) -> bool:
+        """Whether a watcher, an observer or a snapshot has to learn which keys are dropped."""
         keyspace = self.keyspace
         return bool(self.watchers or keyspace.observers.of[Change.DROPPED] or keyspace.snapshots)
 

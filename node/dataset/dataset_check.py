@@ -39,6 +39,7 @@ def check_dataset(keyspace: Keyspace) -> None:
 
 
 def _check_key(database: Database, key: bytes) -> None:
+    """Check one value, its entries in the built-in indexes, and its memory count."""
     value = database.stored(key)
     if value is None:
         raise InvariantError("the key is in a slot that is not its own")

@@ -40,7 +40,7 @@ def keyspace_digest(keyspace: Keyspace) -> bytes:
 
 
 def _string_entry(key: bytes, value: bytes) -> int:
-    """A fast path for strings without an expiry, the most common keys."""
+    """Compute `_add_value(chain(0, key), value, False)` inline. Most keys are strings without an expiry."""
     digest = from_bytes(sha1(sha1(key).digest()).digest()) ^ _STRING
     digest = from_bytes(sha1(digest.to_bytes(DIGEST_BYTES)).digest()) ^ from_bytes(sha1(value).digest())
     return from_bytes(sha1(digest.to_bytes(DIGEST_BYTES)).digest())
@@ -60,6 +60,7 @@ def contents_digest(value: Value) -> int:
 
 
 def _add_value(digest: int, value: Value, expires: bool) -> int:
+    """Mix a value's type, its contents and whether it expires into a digest."""
     value_type = type_of(value)
     digest = value_type.digest(chain(digest, value_type.number.to_bytes(4)), value)
     return add(digest, _EXPIRES) if expires else digest

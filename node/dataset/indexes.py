@@ -18,6 +18,7 @@ from shoal.node.dataset.types.values import Value
 
 KEYS_PER_SCAN = 64
 MAX_UNFINISHED = 0.99
+"""The most progress that an unfinished scan reports, because 1.0 means complete."""
 
 
 class Account(Protocol):
@@ -37,16 +38,21 @@ class _Scan:
     """A position among the keys of a store, hidden slots included."""
 
     def __init__(self, total: int) -> None:
-        self._total, self._done = total, 0
-        self._slot = self._cursor = 0
+        self._total = total
+        """The number of keys when the scan began."""
+        self._done = 0
+        self._slot = 0
+        self._cursor = 0
         self._keys: list[bytes] = []
+        """The keys that were fetched from the store and not yet returned."""
 
     @property
     def progress(self) -> float:
-        """An estimate, because keys come and go."""
+        """The share of the keys that were returned. It is an estimate, because keys come and go."""
         return min(self._done / self._total, MAX_UNFINISHED)
 
     def next_key(self, store: Store) -> bytes | None:
+        """Return the next key, or None at the end. The key may have been deleted since it was fetched."""
         while not self._keys:
             if (slot := store.next_slot(self._slot)) is None:
                 return None
@@ -58,6 +64,8 @@ class _Scan:
 
 
 class _Entry:
+    """An index, the filter of the keys that it wants, and its memory when it was last counted."""
+
     __slots__ = ("counted_bytes", "index", "keys")
 
     def __init__(self, index: KeyIndex) -> None:
@@ -67,7 +75,10 @@ class _Entry:
 
 
 class Indexes:
-    """An index that has never had a key counts as 0 bytes, so unused databases cost nothing."""
+    """The indexes of one store, by their factories.
+
+    An index that has never had a key counts as 0 bytes, so unused databases cost nothing.
+    """
 
     def __init__(self, account: Account, factories: Iterable[IndexFactory]) -> None:
         self.account = account
@@ -81,12 +92,13 @@ class Indexes:
         self.refresh()
 
     def refresh(self) -> None:
-        """Call this after the attributes of an index have changed."""
+        """Rebuild the filters. Call this after the `types` or `prefixes` of an index have changed."""
         for entry in self._entries.values():
             entry.keys = KeyFilter(entry.index.types, entry.index.prefixes)
         self._list_entries()
 
     def _list_entries(self) -> None:
+        """Derive from `_entries` the lookups that each write uses. An index without `types` gets no keys."""
         self.by_factory = {factory: entry.index for factory, entry in self._entries.items()}
         self._subscribed = tuple(entry for entry in self._entries.values() if entry.index.types != ())
         self.filters = tuple(entry.keys for entry in self._subscribed)
@@ -98,7 +110,7 @@ class Indexes:
             and not any(other is not index and _share_values(index, other) for other in indexes)
             for event in index.ignored_events
         )
-        """The events that concern no index."""
+        """The events that concern no index: one ignores them, and no other takes values of its types."""
 
     # --- whole indexes -----------------------------------------------------------------------------
 
@@ -119,6 +131,7 @@ class Indexes:
         self._list_entries()
 
     def recount(self, factory: IndexFactory) -> None:
+        """Bring the memory count of one index up to date."""
         entry = self._entries[factory]
         added = entry.index.memory_bytes() - entry.counted_bytes
         entry.counted_bytes += added
@@ -158,6 +171,7 @@ class Indexes:
                 self._update(entry, key, value if entry.keys.has_value(value) else None)
 
     def _update(self, entry: _Entry, key: bytes, value: Value | None) -> None:
+        """Put a key into one index, or remove it if `value` is None, and count the change in memory."""
         index = entry.index
         try:
             if value is None:
@@ -177,6 +191,7 @@ class Indexes:
 
 
 def _share_values(one: KeyIndex, other: KeyIndex) -> bool:
+    """Whether some value could be in both indexes."""
     if one.types is None or other.types is None:
         return True
     return any(issubclass(a, b) or issubclass(b, a) for a in one.types for b in other.types)

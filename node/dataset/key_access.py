@@ -47,18 +47,23 @@ WRONG_TYPE = "WRONGTYPE Operation against a key holding the wrong kind of value"
 K = TypeVar("K", bound="ListValue | SetValue | SortedSet | Stream | ArrayValue | ModuleValue")
 L = TypeVar("L", bound=Value)
 
-_WRITTEN, _BOOKKEEPING = Change.WRITTEN, Change.BOOKKEEPING  # the members of an enum are slow to look up
+# The members of an enum are slow to look up.
+_WRITTEN = Change.WRITTEN
+_BOOKKEEPING = Change.BOOKKEEPING
 
 
 class KeyAccess:
     def __init__(self, keyspace: KeyspaceState, index: int, indexes: Indexes) -> None:
-        self.keyspace, self.index = keyspace, index
-        self.store, self.indexes = KeyStore(keyspace), indexes
+        self.keyspace = keyspace
+        self.index = index
+        """The number of the database."""
+        self.store = KeyStore(keyspace)
+        self.indexes = indexes
         self.watchers: dict[bytes, list[Watcher]] = {}
         self._hidden: frozenset[int] = frozenset()
-        """See `StoredKeys.hide_slots`."""
+        """The slots that clients cannot list, because they are being imported. See `hide_slots`."""
         self._held: frozenset[int] = frozenset()
-        """The slots in which no key is deleted when it is due: hidden and paused ones."""
+        """The slots whose expired keys are not deleted: the hidden ones, and those being handed off."""
 
     # --- reading -----------------------------------------------------------------------------------
 
@@ -75,6 +80,7 @@ class KeyAccess:
         return self._counted(key, self.peek(key))
 
     def _counted(self, key: bytes, value: Value | None) -> Value | None:
+        """Count a lookup as a hit or a miss, report a miss to its observers, and return `value`."""
         keyspace = self.keyspace
         if value is not None:
             keyspace.hits += 1
@@ -189,7 +195,7 @@ class KeyAccess:
         """Set or overwrite a key. Removes its expiry unless `keep_expiry`. Call `changed` afterwards."""
         expiry_ms = self.store.expiry(key) if keep_expiry else None
         if expiry_ms is not None and self.peek(key) is None:
-            expiry_ms = None
+            expiry_ms = None  # the old key has expired, so this is a new one
         self._put(key, value, expiry_ms)
 
     def set_until(self, key: bytes, value: Value, at_ms: int) -> None:
@@ -198,6 +204,7 @@ class KeyAccess:
         self._track_local_expiry(key)
 
     def _put(self, key: bytes, value: Value, expiry_ms: int | None) -> None:
+        """Store a value with its expiry, after snapshots and indexes have learned that the old one goes."""
         if (kind := VALUE_TYPES.get(type(value))) is None:
             raise unregistered(value)
         if kind.stored is not None:
@@ -259,6 +266,7 @@ class KeyAccess:
         self.report(key, Change.DROPPED, event)
 
     def _remove(self, key: bytes) -> None:
+        """Delete an existing key from the store and the indexes, after snapshots have saved it."""
         if self.keyspace.snapshots:
             self.save_for_snapshots(key)
         if self.indexes.filters:
@@ -339,6 +347,7 @@ class KeyAccess:
             self._track_local_expiry(key)
 
     def _track_local_expiry(self, key: bytes) -> None:
+        """Queue a key that got its TTL on a writable replica, because the primary sends no DEL for it."""
         if self.keyspace.hides_expired:
             self.keyspace.local_expiries[self.index, key] = None
 
@@ -353,6 +362,7 @@ class KeyAccess:
         return None
 
     def _expire(self, key: bytes) -> None:
+        """Delete an expired key, count it and report it."""
         self.keyspace.expired += 1
         self._remove(key)
         self.report(key, Change.EXPIRED, "expired")

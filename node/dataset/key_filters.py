@@ -7,25 +7,28 @@ Import these classes from `subscriptions.py`, which selects the compiled ones.
 from __future__ import annotations
 
 from collections.abc import Collection, Container, Sequence
-from functools import lru_cache
 
 from shoal.node.dataset.observers import Change, KeyEvent, KeyObserver, ObservedDatabase, failure_of
 from shoal.node.dataset.types.values import Value
 
-_is_subclass = lru_cache(256)(issubclass)
-"""The classes of modules are abstract base classes. For them, `issubclass` runs Python code on each write."""
+_CHANGES = tuple(Change)
+"""Iterating an enum runs Python code, and each MIGRATE adds and removes an observer."""
 
 
 class KeyFilter:
-    """The keys of one subscription."""
+    """Selects the keys of one observer or index: by prefix or exact name, and by the class of the value."""
 
     def __init__(
         self, types: tuple[type, ...] | None, prefixes: Collection[bytes], exact_keys: Container[bytes] = ()
     ) -> None:
         self._types = types if types is None else tuple(types)
-        self._prefixes, self._exact_keys = frozenset(prefixes), exact_keys
+        """None selects values of all classes."""
+        self._prefixes = frozenset(prefixes)
+        self._exact_keys = exact_keys
         self._lengths = tuple(sorted(set(map(len, prefixes))))
-        """A key needs one lookup for each length, however many prefixes there are."""
+        """The lengths of the prefixes. A key needs one lookup for each, however many prefixes there are."""
+        self._classes: dict[type, bool] = {}
+        """Caches `has_class` for each type of value. For a module's class, `issubclass` runs Python code."""
 
     def has_key(self, key: bytes) -> bool:
         for length in self._lengths:
@@ -34,13 +37,17 @@ class KeyFilter:
         return key in self._exact_keys
 
     def has_class(self, kind: type) -> bool:
-        return self._types is None or _is_subclass(kind, self._types)
+        if self._types is None:
+            return True
+        if (is_wanted := self._classes.get(kind)) is None:
+            is_wanted = self._classes[kind] = issubclass(kind, self._types)
+        return is_wanted
 
     def has_value(self, value: Value | None) -> bool:
         return value is not None and self.has_class(type(value))
 
     def has_event(self, database: ObservedDatabase, key: bytes) -> bool:
-        """A key that is gone may have had any class."""
+        """Whether an event on this key is selected. A key that is gone may have had any class, so it is."""
         if not self.has_key(key):
             return False
         return self._types is None or (value := database.stored(key)) is None or self.has_value(value)
@@ -66,11 +73,12 @@ class Observers:
         self._refresh()
 
     def _refresh(self) -> None:
-        self.of = [
-            {observer: keys for observer, keys in self._filters.items() if change in observer.changes}
-            for change in Change
-        ]
+        """Group the filters by the kind of change."""
+        self.of: list[dict[KeyObserver, KeyFilter]] = [{} for _ in _CHANGES]
         """For each `Change`, its observers."""
+        for observer, keys in self._filters.items():
+            for change in observer.changes:
+                self.of[change][observer] = keys
         of_writes = self.of[Change.WRITTEN] | self.of[Change.CREATED] | self.of[Change.FIELDS_WRITTEN]
         self.writes = tuple(of_writes.values())
         """The keys whose writes must be reported. Cached, like `misses`, because every command checks it."""
@@ -85,6 +93,7 @@ class Observers:
         name: str | None = None,
         fields: Sequence[bytes] = (),
     ) -> None:
+        """Call each observer that wants this change to this key. `name` is that of the keyspace event."""
         for observer, keys in self.of[change].items():
             if keys.has_event(database, key):
                 try:
@@ -93,6 +102,7 @@ class Observers:
                     raise failure_of(observer, error) from error
 
     def report_replaced(self, databases: Sequence[ObservedDatabase], cause: str) -> None:
+        """Tell all observers that all keys of these databases have changed at once, as in a flush."""
         for observer in list(self._filters):
             try:
                 observer.keys_replaced(databases, cause)

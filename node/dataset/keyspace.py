@@ -29,7 +29,7 @@ class Keyspace(KeyspaceState):
         super().__init__()
         self.databases = [Database(self, index) for index in range(databases)]
         self.whole_databases = self.databases[1:] if are_whole else []
-        """Those with a home slot."""
+        """The databases that belong to one slot, their home slot, and migrate with it as a whole."""
         for database in self.whole_databases:
             database.home_slot = home_slot(database.index)
         self.functions: tuple[bytes, ...] = ()
@@ -51,7 +51,7 @@ class Keyspace(KeyspaceState):
 
     @property
     def persistent_bytes(self) -> int:
-        """The least memory that a volatile policy leaves."""
+        """The least memory that stays in use if all keys with an expiry are evicted."""
         total = 0
         for store in (each.store for each in self.databases):
             tables = min(2 * store.expiry_count, SLOT_COUNT)  # an evicted key may free its slot and its group
@@ -66,11 +66,15 @@ class Keyspace(KeyspaceState):
         return [self.databases[0], *(each for each in self.whole_databases if each.filed_under(slots))]
 
     def hide_slots(self, slots: int, paused: int = 0) -> None:
-        """Hide the keys that would move with these slots, and no others. See `Database.hide_slots`."""
+        """Hide the keys that would move with `slots`, and pause the expiry of those that move with `paused`.
+
+        Both are bit sets, and replace the previous ones. See `Database.hide_slots`.
+        """
         for database in (self.databases[0], *self.whole_databases):
-            bits = database.filed_under(slots), database.filed_under(paused & ~slots)
-            if bits != (database.hidden_bits, database.paused_bits):
-                database.hide_slots(*bits)
+            hidden_bits = database.filed_under(slots)
+            paused_bits = database.filed_under(paused & ~slots)
+            if (hidden_bits, paused_bits) != (database.hidden_bits, database.paused_bits):
+                database.hide_slots(hidden_bits, paused_bits)
 
     def expire_local_keys(self, limit: int) -> None:
         """Check up to `limit` of `local_expiries`: delete the expired keys and queue the others again.
@@ -108,18 +112,21 @@ class Keyspace(KeyspaceState):
             database.build_indexes()
 
     def all_module_data(self) -> list[ModuleData]:
-        """That of the dataset, and that of single databases."""
+        """Return the data of all plug-ins: that of the dataset, and that of single databases."""
         return [data for each in (self.module_data, *self.own_data.values()) for data in each.values()]
 
     def databases_with_definitions(self) -> list[Database]:
+        """Return the databases that have module data of their own, such as search indexes, in order."""
         databases = [self.databases[index] for index in sorted(self.own_data)]
         return [database for database in databases if database.has_definitions]
 
     def empty_copy(self) -> Keyspace:
         """Return an empty keyspace like this one, to load data for `adopt` or `merge`. See `close`."""
         copy = Keyspace(len(self.databases), are_whole=bool(self.whole_databases))
-        copy.now_ms, copy.steady_ms = self.now_ms, self.steady_ms
-        copy.lfu_settings, copy.discarded = self.lfu_settings, self.discarded
+        copy.now_ms = self.now_ms
+        copy.steady_ms = self.steady_ms
+        copy.lfu_settings = self.lfu_settings
+        copy.discarded = self.discarded  # shared, so that the server frees what the copy discards
         copy.discarded_values = self.discarded_values
         copy.set_defragmenting(self.is_defragmenting)
         for factory in self.index_factories:
@@ -167,8 +174,10 @@ class Keyspace(KeyspaceState):
         for database in self.databases:
             database.drop_all(lazily=True)
         self.local_expiries.clear()
-        self.functions, self.module_data = other.functions, other.module_data
-        self.own_data, other.own_data = other.own_data, {}
+        self.functions = other.functions
+        self.module_data = other.module_data
+        self.own_data = other.own_data
+        other.own_data = {}
         self.value_types |= other.value_types
         for mine, theirs in zip(self.databases, other.databases, strict=True):
             mine.exchange_keys(theirs)
@@ -184,7 +193,8 @@ class Keyspace(KeyspaceState):
 
         A watched key counts as changed if it exists in either database and is not expired.
         """
-        a, b = self.databases[first], self.databases[second]
+        a = self.databases[first]
+        b = self.databases[second]
         touched = [
             watcher
             for database in (a, b)

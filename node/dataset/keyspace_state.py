@@ -43,7 +43,7 @@ class KeyspaceState:
         self.expired_fields = 0
         self.evicted = 0
         self.lazily_freed = 0
-        """For INFO, see `types/lazy_freeing.py`."""
+        """The values that Redis would have freed in the background, for INFO. See `types/lazy_freeing.py`."""
 
         self.data_bytes = 0
         """The memory of all keys, values and indexes. The stores and the indexes keep it current."""
@@ -73,8 +73,9 @@ class KeyspaceState:
         """The `id` of each value that must not be modified, with the number of snapshots that hold it."""
         self.copies = Copies()
         self.discarded: list[DiscardedKeys] = []
-        self.discarded_values = DiscardedValues()
         """Flushed keys that the server frees in the background."""
+        self.discarded_values = DiscardedValues()
+        """Large values and indexes that the server frees in the background."""
         self.observers = Observers()
         self.module_data: dict[type[ModuleData], ModuleData] = {}
         """The data of plug-ins that belongs to no key. Like the functions, it survives a flush."""
@@ -100,19 +101,29 @@ class KeyspaceState:
 
     def reset_statistics(self) -> None:
         """Zero the counters that INFO reports."""
-        self.hits = self.misses = self.expired = self.expired_fields = self.evicted = self.lazily_freed = 0
+        self.hits = 0
+        self.misses = 0
+        self.expired = 0
+        self.expired_fields = 0
+        self.evicted = 0
+        self.lazily_freed = 0
 
 
 class Replaying:
-    """The scope of commands from the primary, the AOF or the source of a migration."""
+    """Sets `is_replaying` for a `with` block, and restores it afterwards.
+
+    This is the scope of commands from the primary, the AOF or the source of a migration.
+    """
 
     __slots__ = ("_inner", "_keyspace", "_outer")
 
     def __init__(self, keyspace: KeyspaceState, is_replaying: bool = True) -> None:
-        self._keyspace, self._inner = keyspace, is_replaying
+        self._keyspace = keyspace
+        self._inner = is_replaying
 
     def __enter__(self) -> None:
-        self._outer, self._keyspace.is_replaying = self._keyspace.is_replaying, self._inner
+        self._outer = self._keyspace.is_replaying
+        self._keyspace.is_replaying = self._inner
 
     def __exit__(self, *exception: object) -> None:
         self._keyspace.is_replaying = self._outer

@@ -19,7 +19,10 @@ class NewerKeys(KeyIndex):
 
     @classmethod
     def note(cls, value: Any, database: Any, key: bytes) -> None:
-        """Use this as `ValueType.stored`, and call it when a stored value begins to need the format."""
+        """List a key if its value needs the newer format. The database gets this index on first use.
+
+        Use this as `ValueType.stored`, and call it when a stored value begins to need the format.
+        """
         if VALUE_TYPES[type(value)].needs_redis_8_8(value):
             database.use_index(cls).put(key, value)
             database.recount_index(cls)

@@ -67,7 +67,10 @@ class KeyEvent:
 
 
 class KeyObserver:
-    """Set the attributes to the events that you need: other keys and changes then keep their speed."""
+    """Hears the changes to keys in all databases.
+
+    Set the attributes to the events that you need: other keys and changes then keep their speed.
+    """
 
     changes: Collection[Change] = ALL_CHANGES
     prefixes: Collection[bytes] = (b"",)
@@ -80,7 +83,7 @@ class KeyObserver:
         """Called for each change. A command may make several, and may have made all before the first call."""
 
     def wants_expired_keys(self) -> bool:
-        """While no observer of `Change.EXPIRED` does, the active expire cycle deletes keys without events."""
+        """Whether it needs an event for each expired key now. If no observer does, keys expire in bulk."""
         return True
 
     def keys_replaced(self, databases: Sequence[ObservedDatabase], cause: str) -> None:
@@ -111,11 +114,11 @@ class KeyIndex:
     """Whether a new index gets the existing keys in short steps. See `Database.index_progress`."""
 
     def put(self, key: bytes, value: Value) -> None:
-        """A key is new or has changed. A container may be empty just before it is removed."""
+        """Index a key that is new or has changed. A container may be empty just before it is removed."""
         raise NotImplementedError
 
     def remove(self, key: bytes) -> None:
-        """A key is gone, or has a value of another class. It may be one that the index does not list."""
+        """Forget a key that is gone, or has a value of another class. The index may never have listed it."""
         raise NotImplementedError
 
     def is_quick_to_fill(self, items: Iterable[tuple[bytes, Value | None]]) -> bool:
@@ -167,6 +170,7 @@ class ObserverError(Exception):
 
 
 def failure_of(subscriber: object, error: Exception) -> Exception:
+    """Return what to raise if an observer or an index has raised `error`. A MemoryError stays one."""
     if isinstance(error, MemoryError):
         return MemoryError()
     return ObserverError(f"{type(subscriber).__name__} has raised {error!r}")

@@ -70,11 +70,15 @@ class BatchSink(Protocol):
 
 
 class _LargeValue(NamedTuple):
+    """A value that is being written in pieces."""
+
     database: int
     key: bytes
     value: Value
     pieces: Iterator[int]
+    """Each step writes one piece, and yields its size."""
     is_early: bool
+    """Whether the key was taken out of order, because it was about to change."""
 
 
 class SnapshotIterator:
@@ -85,16 +89,19 @@ class SnapshotIterator:
 
     def __init__(self, keyspace: Keyspace, sink: Sink, slots: Iterable[int] | None = None) -> None:
         self.done = False
-        self._keys_written = self._copied = 0
+        self._keys_written = 0
+        self._copied = 0
         self._keyspace = keyspace
         self._sink = sink
         self._batch_sink = sink if isinstance(sink, BatchSink) else None
         chosen = None if slots is None else frozenset(slots)
+        # A database with a home slot belongs to that slot as a whole: all of its keys are written, or none.
         self._cursors = deque(
             (database.index, database.store.open_cursor(chosen if database.home_slot is None else None))
             for database in keyspace.databases
             if database and (chosen is None or database.home_slot is None or database.home_slot in chosen)
         )
+        """The index and the cursor of each unfinished database. The first one is being written."""
         self.total = sum(cursor.size for _, cursor in self._cursors)
         self._large: deque[_LargeValue] = deque()
         """The values that are held. The first one is being written."""
@@ -115,7 +122,7 @@ class SnapshotIterator:
 
     @property
     def held_bytes(self) -> int:
-        """The memory of the large values that their keys have let go. The sink reports its own."""
+        """The memory of the large values that have left their keys. The sink reports its own buffers."""
         databases = self._keyspace.databases
         return sum(
             value_bytes(large.value)
@@ -160,7 +167,8 @@ class SnapshotIterator:
 
     def _write_next(self, index: int, cursor: KeyCursor, budget: int) -> int:
         """Write keys in order, and return how much of the budget that took."""
-        spent, skipped = 0, cursor.skipped
+        spent = 0
+        skipped_before = cursor.skipped
         while spent < budget and not self._large:
             if self._batch_sink is not None:
                 # An element takes at least a byte, so none of these values is large.
@@ -170,9 +178,11 @@ class SnapshotIterator:
             if (record := cursor.advance(budget - spent)) is None:
                 break
             spent += self._write(index, record)
-        return spent + self._write_strings(index, cursor) + (cursor.skipped - skipped) * SKIPPED_KEY_BYTES
+        spent += self._write_strings(index, cursor)
+        return spent + (cursor.skipped - skipped_before) * SKIPPED_KEY_BYTES
 
     def _write_strings(self, index: int, cursor: KeyCursor) -> int:
+        """Write the short strings that the cursor has collected, and return their size."""
         if not cursor.strings:
             return 0
         strings = cursor.take_strings()
@@ -182,7 +192,7 @@ class SnapshotIterator:
         return sum(self._sink.add(index, *record) for record in strings.records())
 
     def _write(self, index: int, record: Record, *, is_early: bool = False) -> int:
-        """Write a key, or hold its value if it is large."""
+        """Write a key and return its size. A large value is only queued and held, which gives 0."""
         key, value, expiry_ms, access = record
         self._keys_written += 1
         if not self._is_large(value):
@@ -198,6 +208,7 @@ class SnapshotIterator:
         return type(value) is not bytes and effort_of(value) > LARGE_VALUE_ELEMENTS
 
     def _write_piece(self) -> int:
+        """Write one piece of the first large value, and return its size. A finished value is released."""
         size = next(self._large[0].pieces, None)
         if size is None:
             self._release_first()
@@ -207,7 +218,9 @@ class SnapshotIterator:
         return size
 
     def _release_first(self) -> None:
-        held, value = self._keyspace.held_values, self._large.popleft().value
+        """Dequeue the first large value. Once no snapshot holds it, commands may modify it in place."""
+        held = self._keyspace.held_values
+        value = self._large.popleft().value
         if not type_of(value).saves_while_changing:
             held[id(value)] -= 1
             if not held[id(value)]:

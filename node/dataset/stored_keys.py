@@ -1,4 +1,8 @@
-"""Lists, counts and samples the keys of a database. Expired keys are included until they are deleted."""
+"""Lists, counts and samples the keys of a database. Expired keys are included until they are deleted.
+
+A *whole* database has a `home_slot`. In the cluster, all its keys belong to that slot, and migrate together.
+The store still files each key under the hash slot of its name. A set of slots is an integer with a bit each.
+"""
 
 from __future__ import annotations
 
@@ -27,6 +31,7 @@ else:
 Index = TypeVar("Index", bound=KeyIndex)
 
 MAX_KEYS_FILLED_AT_ONCE = 256
+"""An index that may fill in the background does so if the database has more keys."""
 MAX_DRAWS = 16
 """How often a sample tries to replace a hidden key."""
 
@@ -36,7 +41,9 @@ class StoredKeys(KeyAccess):
 
     def __init__(self, keyspace: KeyspaceState, index: int) -> None:
         super().__init__(keyspace, index, Indexes(keyspace, _index_factories(keyspace, [])))
-        self.hidden_bits = self.paused_bits = 0
+        self.hidden_bits = 0
+        self.paused_bits = 0
+        """The two arguments of the last `hide_slots`."""
         self.home_slot: int | None = None
         """Set for a whole database: the slot of the cluster that all its keys belong to."""
         self.departures = 0
@@ -81,10 +88,12 @@ class StoredKeys(KeyAccess):
         return not all(data.is_empty() for data in self.own_data())
 
     def add_own_data(self, data: ModuleData) -> None:
+        """Give this database its own instance of a module's data, and build the indexes that it defines."""
         self.keyspace.own_data.setdefault(self.index, {})[type(data)] = data
         self.build_indexes()
 
     def drop_own_data(self) -> None:
+        """After a flush, drop the module data of this database, and the indexes that it has defined."""
         if self.has_own_data:
             for data in self.keyspace.own_data.pop(self.index, {}).values():
                 self.keyspace.changes += data.flushed()
@@ -116,7 +125,7 @@ class StoredKeys(KeyAccess):
         return 1.0 if scan is None else scan.progress
 
     def build_indexes(self) -> None:
-        """Bring the indexes in line with the keyspace's factories."""
+        """Add the indexes that the keyspace and the modules define, and drop those that they no longer do."""
         indexes = self.indexes
         wanted = dict.fromkeys(_index_factories(self.keyspace, self.own_data()) + indexes.on_demand)
         for factory, index in indexes.by_factory.items():
@@ -131,9 +140,13 @@ class StoredKeys(KeyAccess):
                     self.fill_index(factory)
 
     def fill_index(self, factory: IndexFactory) -> None:
-        """Give an index all present keys, whether or not it has them already."""
+        """Give an index all present keys, whether or not it has them already.
+
+        If the index allows it, and reading the keys may take long, this only starts a background scan.
+        """
         self.indexes.begin_filling(factory, len(self))
-        index, items = self.index_of(factory), ((key, self.store.get(key)) for key in self.visible_keys())
+        index = self.index_of(factory)
+        items = ((key, self.store.get(key)) for key in self.visible_keys())
         has_many = len(self) > MAX_KEYS_FILLED_AT_ONCE
         if index.fills_in_background and (has_many or not index.is_quick_to_fill(items)):
             self.keyspace.fills_indexes = True
@@ -152,13 +165,15 @@ class StoredKeys(KeyAccess):
         return key_slot(key) if self.home_slot is None else self.home_slot
 
     def filed_under(self, slots: int) -> int:
-        """The slot set of the store that has the keys which belong to these slots."""
+        """Translate a set of cluster slots to the store's slots. For a whole database, it is all or none."""
         return slots if self.home_slot is None else ALL_SLOTS * (slots >> self.home_slot & 1)
 
     def count_belonging(self, slot: int) -> int:
+        """Count the keys that belong to a slot of the cluster."""
         return self.count_in_slot(slot) if self.home_slot is None else len(self) * (slot == self.home_slot)
 
     def bytes_belonging(self, slot: int) -> int:
+        """Return the memory of the keys that belong to a slot of the cluster."""
         if self.home_slot is None:
             return self.slot_bytes(slot)
         return self.store.data_bytes * (slot == self.home_slot)
@@ -215,8 +230,10 @@ class StoredKeys(KeyAccess):
         The keys of `paused` slots are being handed off. The target would not learn of their expiry, and would
         announce it again. So that is left to the node that has the slots afterwards.
         """
-        self.hidden_bits, self.paused_bits = bits, paused
-        self.departures += self.home_slot is not None and bits != 0
+        self.hidden_bits = bits
+        self.paused_bits = paused
+        if self.home_slot is not None and bits != 0:
+            self.departures += 1
         self._hidden = _as_set(bits)
         self._held = _as_set(bits | paused) if paused else self._hidden
         self._apply_hidden()
@@ -231,6 +248,7 @@ class StoredKeys(KeyAccess):
         return self.home_slot is not None and self.has_hidden_slots
 
     def _apply_hidden(self) -> None:
+        """Tell the store and the indexes which slots are hidden, and in which ones expiry is paused."""
         self.store.pause_expiry(self._held)
         for index in self.indexes.by_factory.values():
             index.slots_hidden(self._hidden)
@@ -250,6 +268,7 @@ class StoredKeys(KeyAccess):
             yield from keys
 
     def may_have_expired_keys(self) -> bool:
+        """Whether a stored key may be expired. `next_expiry` skips hidden and paused slots, so they count."""
         return bool(self._held) or self.store.next_expiry(self.keyspace.now_ms) is not None
 
     def expired_keys(self, limit: int) -> list[bytes] | None:
@@ -267,17 +286,21 @@ class StoredKeys(KeyAccess):
         return found
 
     def scan(self, cursor: int, count: int) -> tuple[int, list[bytes]]:
-        """Return the next cursor and about `count` keys. A cursor holds a slot and a position within it."""
-        inner, slot = _reverse_bits(cursor // SLOT_COUNT), cursor % SLOT_COUNT
+        """Return the next cursor and about `count` keys. A cursor holds a slot and a position within it.
+
+        A scan starts and ends with 0. A large slot is read in parts, and small ones several at a time.
+        """
+        position = _reverse_bits(cursor // SLOT_COUNT)
+        slot = cursor % SLOT_COUNT
         found: list[bytes] = []
         while (occupied := self.next_slot(slot)) is not None:
             if len(found) >= count:
-                return _reverse_bits(inner) * SLOT_COUNT + slot, found
+                return _reverse_bits(position) * SLOT_COUNT + slot, found
             wanted = min(count - len(found), BATCH_SIZE)
-            inner = inner if occupied == slot else 0
-            if inner or self._hidden or self.store.count_in_slot(occupied) > wanted:
-                inner, keys = self.store.scan_slot(occupied, inner, wanted)
-                slot = occupied if inner else occupied + 1
+            position = position if occupied == slot else 0
+            if position or self._hidden or self.store.count_in_slot(occupied) > wanted:
+                position, keys = self.store.scan_slot(occupied, position, wanted)
+                slot = occupied if position else occupied + 1
             else:
                 slot, keys = self.store.whole_slots(occupied, wanted)
             found += keys
@@ -305,7 +328,7 @@ class StoredKeys(KeyAccess):
     def _draw_visible(
         self, draw: Callable[[Random, int], list[bytes]], rng: Random, count: int
     ) -> list[bytes]:
-        """Draw again for each hidden key. The result is short or empty if nearly all keys are hidden."""
+        """Draw up to `count` visible keys. Hidden ones are drawn again, so few result if most are hidden."""
         if not self._hidden:
             return draw(rng, count)
         keys: list[bytes] = []
@@ -315,6 +338,7 @@ class StoredKeys(KeyAccess):
         return keys
 
     def _any_visible_key(self, rng: Random) -> bytes | None:
+        """Return a key of the next visible slot from a random one on, or None. This is not uniform."""
         for start in (rng.randrange(SLOT_COUNT), 0):
             if (slot := self.next_slot(start)) is not None:
                 return rng.choice(self.store.scan_slot(slot, 0, 16)[1])

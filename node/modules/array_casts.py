@@ -7,7 +7,7 @@ from typing import Any
 
 
 def integers(numbers: array[int]) -> array[int]:
-    """In C, a pointer without bounds checks. It is valid until the array changes its length."""
+    """Return the array. In C, this is a pointer without bounds checks, valid until its length changes."""
     return numbers
 
 

@@ -1,4 +1,4 @@
-"""An application sends the same few options again and again, so they are parsed once."""
+"""A cache of parsed options, since an application sends the same few again and again."""
 
 from __future__ import annotations
 
@@ -7,7 +7,9 @@ from typing import TypeVar
 
 T = TypeVar("T")
 
-MAX_ENTRIES, MAX_WORDS, MAX_BYTES = 256, 100, 1024
+MAX_ENTRIES = 256
+MAX_WORDS = 100
+MAX_BYTES = 1024
 
 
 class ParseCache(dict[tuple[bytes, ...], T]):
@@ -18,6 +20,7 @@ class ParseCache(dict[tuple[bytes, ...], T]):
         self._max_entries = max_entries
 
     def __missing__(self, words: tuple[bytes, ...]) -> T:
+        """Parse the words, and keep the result if they are short. A full cache drops its oldest entry."""
         result = self._parse(words)
         if len(words) <= MAX_WORDS and sum(map(len, words)) <= MAX_BYTES:
             if len(self) >= self._max_entries:

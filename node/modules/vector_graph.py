@@ -35,19 +35,25 @@ MAX_LINKS = 64
 MIN_USEARCH = "2.26.1"
 """Older versions corrupt the heap if an index has no key lookups. With them, no graph is built."""
 
-_MAX_CANDIDATES, _MAX_COMPARED_BYTES = 10_000, 128 << 20
+_MAX_CANDIDATES = 10_000
+_MAX_COMPARED_BYTES = 128 << 20
 """They bound one call of usearch, which cannot be interrupted."""
 _SPARE_BYTES = 256 << 20
 """A graph is optional, so a new one must leave this much of a limited address space."""
 _NODE_BYTES = 70
-_STEP_NS, _MAX_ROWS_PER_STEP = 1_000_000, 100
-"""The number ends a step where the clock stands still, as in the simulator."""
+"""The estimated memory of a node, besides its vector and its links."""
+_STEP_NS = 1_000_000
+_MAX_ROWS_PER_STEP = 100
+"""This ends a step of the timer where the clock stands still, as in the simulator."""
 _NONE = -1
 _BITS = {"f32": 32, "f16": 16, "i8": 8, "b1": 1}
 
 
 class Shape(NamedTuple):
-    """The metric and the element have usearch's names. `links` is M, and `effort` is EF for insertions."""
+    """The parameters of a graph.
+
+    The metric and the element type have usearch's names. `links` is M, and `effort` is EF for insertions.
+    """
 
     dimensions: int
     metric: str
@@ -65,10 +71,11 @@ class _Generation:
             expansion_search=1, enable_key_lookups=False,
         )  # fmt: skip
         self.nodes = array("i", [_NONE]) * size
-        """By row."""
+        """Each row's node, or `_NONE` if this index lacks the row."""
         self.rows = array("i")
-        """By node."""
+        """Each node's row, or `_NONE` if the node is dead."""
         self.live = 0
+        """How many nodes are not dead."""
 
     def add(self, row: int, vector: NDArray[Any], effort: int) -> None:
         self.index.expansion_add = effort
@@ -78,24 +85,33 @@ class _Generation:
         self.live += 1
 
     def forget(self, row: int) -> None:
+        """Mark a row's node as dead, if it has one."""
         if (node := self.nodes[row]) != _NONE:
             self.nodes[row] = self.rows[node] = _NONE
             self.live -= 1
 
     def remove(self, row: int) -> None:
+        """Mark a row's node as dead, and let the last row take the place of that row."""
         self.forget(row)
         if (moved := self.nodes.pop()) != _NONE:
-            self.nodes[row], self.rows[moved] = moved, row
+            self.nodes[row] = moved
+            self.rows[moved] = row
 
     def search(self, query: NDArray[Any], count: int, needed: int, most: int) -> tuple[Rows, Rows] | None:
-        """Return rows and their distances. Dead nodes may crowd a place, so it may ask again."""
+        """Return about `count` live rows near the query and their distances, or None if it finds too few.
+
+        It asks for more nodes in proportion to the dead ones. Those may still crowd a place, so it doubles
+        the number, up to `most`, until it has the `needed` rows or all live ones.
+        """
         asked = count * len(self.rows) // self.live
         while True:
             found = self.index.search(query, min(asked, most), threads=1)
-            rows, distances = _view(self.rows)[found.keys], found.distances
+            rows = _view(self.rows)[found.keys]
+            distances = found.distances
             if self.live < len(self.rows):
                 is_live = rows != _NONE
-                rows, distances = rows[is_live], distances[is_live]
+                rows = rows[is_live]
+                distances = distances[is_live]
             if len(rows) >= min(needed, self.live):
                 return rows, distances
             if asked >= most or len(found.keys) < asked:
@@ -104,17 +120,21 @@ class _Generation:
 
 
 def _view(numbers: array[int]) -> Rows:
-    """Do not keep it: the array cannot grow meanwhile."""
+    """Return a numpy view of an array. Do not keep it: the array cannot grow meanwhile."""
     return np.frombuffer(numbers, np.intc)
 
 
 @cache
 def _is_safe(version: str) -> bool:
+    """Whether this version of usearch is at least `MIN_USEARCH`."""
     return [*map(int, re.findall(r"\d+", version))] >= [*map(int, MIN_USEARCH.split("."))]
 
 
 def require_graphs() -> None:
-    """Refuse a client's request for a graph. Data from a file or another node must still load."""
+    """Refuse a client's request for a graph if usearch is too old.
+
+    Data from a file or another node must still load, so it is not checked.
+    """
     if not _is_safe(usearch.__version__):
         raise CommandError(
             f"ERR usearch {usearch.__version__} would crash the node:"
@@ -123,6 +143,7 @@ def require_graphs() -> None:
 
 
 def _can_build() -> bool:
+    """Whether a new index may be created: there is spare address space, and usearch is recent enough."""
     try:
         np.empty(_SPARE_BYTES, np.uint8)  # never touched, so it takes no memory
     except MemoryError:
@@ -131,53 +152,63 @@ def _can_build() -> bool:
 
 
 class Graph:
-    """Follows the rows of its owner. `vector_at` must not refer to the owner, as that would be a cycle."""
+    """The graph of an owner's `size` rows. The owner reports each change to them.
+
+    `vector_at` returns a row's vector. It must not refer to the owner, as that would be a cycle.
+    """
 
     def __init__(self, shape: Shape, vector_at: Callable[[int], NDArray[Any]], size: int = 0) -> None:
         self._shape = shape._replace(links=min(max(shape.links, 2), MAX_LINKS))
-        self._vector_at, self.size = vector_at, size
+        self._vector_at = vector_at
+        self.size = size
         self._generations: list[_Generation] = []
         """The newest comes last, and only that one grows."""
         self._backlog: Backlog | None = None
         self._min_rows = MIN_ROWS
+        """Without an index, the size above which one is built."""
         vector_bytes = shape.dimensions * _BITS[shape.element] // 8
         self._node_bytes = _NODE_BYTES + vector_bytes + 9 * self._shape.links
         most = _MAX_COMPARED_BYTES // (self._shape.links * self._node_bytes)
         self.max_candidates = min(max(most, 10), _MAX_CANDIDATES)
+        """The most nodes that one search may ask for."""
         self.name = b""
         self.memory = 0
         """In bytes. Apart from a successor, it includes the nodes that the timer is about to add."""
         self._changed()
 
     def join(self, backlog: Backlog, name: bytes) -> None:
-        """From now on, this backlog completes the graph. `name` is that of its key or index."""
-        self._backlog, self.name = backlog, name
+        """Let a backlog complete the graph from now on. `name` is that of its key or index."""
+        self._backlog = backlog
+        self.name = name
         self._changed()
 
     # --- changing ----------------------------------------------------------------------------------
 
     def append(self) -> None:
-        """There is a new last row. Call `link`, or leave that to the timer."""
+        """Note that there is a new last row. Call `link`, or leave that to the timer."""
         self.size += 1
         for generation in self._generations:
             generation.nodes.append(_NONE)
         self._changed()
 
     def forget(self, row: int) -> None:
-        """A row has another vector. Call `link`, or leave that to the timer."""
+        """Note that a row has another vector. Call `link`, or leave that to the timer."""
         for generation in self._generations:
             generation.forget(row)
         self._changed()
 
     def remove(self, row: int) -> None:
-        """The last row takes the place of this one."""
+        """Remove a row. The last row takes its place."""
         self.size -= 1
         for generation in self._generations:
             generation.remove(row)
         self._changed()
 
     def link(self, row: int, effort: int) -> None:
-        """Add a row that the graph lacks."""
+        """Add a row that the graph lacks, unless the owner is too small for a graph.
+
+        If more than a third of the nodes are dead, this starts a successor first.
+        """
         generations = self._generations
         if len(generations) == 1 and 2 * len(generations[0].rows) > 3 * generations[0].live and _can_build():
             generations.append(_Generation(self._shape, self.size))
@@ -186,10 +217,15 @@ class Graph:
 
     def link_next(self) -> None:
         """Add the first row that the graph lacks."""
+        # `_NONE` is below all nodes, so the first minimum is the first missing row.
         row = int(_view(self._generations[-1].nodes).argmin()) if self._generations else 0
         self._add(row, self._shape.effort)
 
     def _add(self, row: int, effort: int) -> None:
+        """Add a row to the newest generation, or start the first with it.
+
+        If none can be built now, the next attempt waits until the number of rows has doubled.
+        """
         if not self._generations and _can_build():
             self._generations.append(_Generation(self._shape, self.size))
         if self._generations:
@@ -199,12 +235,18 @@ class Graph:
         self._changed()
 
     def _free(self) -> None:
+        """Drop the generations that are no longer useful.
+
+        These are those with three quarters of their nodes dead, one whose successor is complete, and all if
+        few rows are left.
+        """
         kept = [each for each in self._generations if 4 * each.live > len(each.rows)]
         if self.size < MIN_ROWS // 2:
             kept = []
         self._generations = kept[-1:] if kept and kept[-1].live == self.size else kept
 
     def _changed(self) -> None:
+        """Drop useless generations, update `memory`, and enter the backlog if rows are missing."""
         self._free()
         nodes = sum(len(generation.rows) for generation in self._generations)
         if self.is_incomplete:
@@ -217,6 +259,7 @@ class Graph:
 
     @property
     def is_incomplete(self) -> bool:
+        """Whether the newest generation lacks rows, or the owner has grown enough to need a first one."""
         return self._generations[-1].live < self.size if self._generations else self.size > self._min_rows
 
     @property
@@ -241,6 +284,7 @@ class Graph:
         if len(parts) < 2:
             return parts[0][0] if parts else None
         rows, distances = map(np.concatenate, zip(*parts, strict=True))
+        # Merge by distance. A row that is in both generations is kept once.
         return np.array([*dict.fromkeys(rows[distances.argsort(kind="stable")].tolist())], np.intc)
 
     def unlinked(self) -> Rows:
@@ -253,6 +297,7 @@ class Graph:
         return is_missing.nonzero()[0]
 
     def check(self) -> None:
+        """Assert that each generation's two maps are inverses, and agree with the counts."""
         for generation in self._generations:
             pairs = {(row, node) for row, node in enumerate(generation.nodes) if node != _NONE}
             assert pairs == {(row, node) for node, row in enumerate(generation.rows) if row != _NONE}
@@ -268,7 +313,10 @@ class Backlog(KeyIndex):
         self.graphs: WeakKeyDictionary[Graph, None] = WeakKeyDictionary()
 
     def step(self, clock_ns: Callable[[], int], recount: Callable[[bytes], None]) -> bool:
-        """Work for a short time, and report each graph whose memory changes. Returns whether work is left."""
+        """Add missing rows to the graphs for about a millisecond. Returns whether work is left.
+
+        `recount` gets the name of each graph whose memory changes.
+        """
         until_ns = clock_ns() + _STEP_NS
         for _ in range(_MAX_ROWS_PER_STEP):
             graph = next(iter(self.graphs), None)

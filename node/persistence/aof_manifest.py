@@ -30,7 +30,7 @@ class ManifestError(Exception):
 
 
 class FileKind(Enum):
-    """The values are the letters in the manifest."""
+    """The role of a file in the AOF. The values are the letters in the manifest."""
 
     BASE = "b"
     HISTORY = "h"
@@ -73,6 +73,7 @@ class Manifest:
         return replace(self, increments=(*self.increments, added), last_increment=number)
 
     def next_base(self, filename: str, suffix: str) -> ManifestEntry:
+        """Return the entry for the base that the next rewrite writes. `suffix` is `rdb` or `aof`."""
         number = self.last_base + 1
         return ManifestEntry(f"{filename}.{number}.base.{suffix}", number, FileKind.BASE)
 
@@ -115,7 +116,7 @@ def _line(file: ManifestEntry) -> str:
 def _quote(name: str) -> str:
     """Quote a name if it would not parse as one token."""
     data = name.encode("utf-8", "surrogateescape")
-    if all(0x20 < byte < 0x7F and byte not in _NEEDS_QUOTES for byte in data):
+    if all(0x20 < byte < 0x7F and byte not in _NEEDS_QUOTES for byte in data):  # printable ASCII
         return name
     escaped = (
         _ESCAPES.get(byte) or (chr(byte) if 0x20 <= byte < 0x7F else f"\\x{byte:02x}") for byte in data
@@ -145,6 +146,7 @@ def parse_manifest(data: bytes) -> Manifest:
 
 
 def _with(manifest: Manifest, file: ManifestEntry) -> Manifest:
+    """Return `manifest` with one more parsed line. Raises ManifestError if it conflicts with earlier ones."""
     if file.kind is FileKind.HISTORY:
         return replace(manifest, history=(*manifest.history, file))
     if file.kind is FileKind.BASE:
@@ -158,6 +160,7 @@ def _with(manifest: Manifest, file: ManifestEntry) -> Manifest:
 
 
 def _parse_line(line: bytes) -> ManifestEntry:
+    """Parse the pairs of key and value in one line. Raises ManifestError."""
     try:
         words = split_words(line)
     except UnbalancedQuotes:
@@ -166,7 +169,8 @@ def _parse_line(line: bytes) -> ManifestEntry:
         raise ManifestError("Invalid AOF manifest file format")
     fields = {key.lower(): value for key, value in zip(words[::2], words[1::2], strict=True)}
     name = fields.get(b"file", b"").decode("utf-8", "surrogateescape")
-    sequence, kind = parse_integer(fields.get(b"seq", b"")), fields.get(b"type", b"")[:1].decode("latin-1")
+    sequence = parse_integer(fields.get(b"seq", b""))
+    kind = fields.get(b"type", b"")[:1].decode("latin-1")
     if "/" in name or "\\" in name:
         raise ManifestError("File can't be a path, just a filename")
     if not name or not sequence or not kind:

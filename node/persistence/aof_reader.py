@@ -28,8 +28,11 @@ class AofReader:
         self.offset = offset
         """The end of the last complete command or annotation."""
         self._pieces: list[bytes] = []
+        """The input after `offset`."""
         self._received = 0
+        """The total size of `_pieces`."""
         self._needed = 0
+        """The size that `_pieces` must reach before it is worth parsing again."""
 
     @property
     def unfinished_bytes(self) -> int:
@@ -44,7 +47,9 @@ class AofReader:
         if self._received < self._needed:
             return found
         buffer = data if len(self._pieces) == 1 else b"".join(self._pieces)
-        start, position, self._needed = self.offset, 0, 0
+        start = self.offset
+        position = 0
+        self._needed = 0
         try:
             while position < len(buffer):
                 argv, position = self._read_item(buffer, position)
@@ -56,7 +61,8 @@ class AofReader:
             raise
         except NeedMore as more:
             self._needed = more.size - position
-        self._pieces, self._received = [buffer[position:]], len(buffer) - position
+        self._pieces = [buffer[position:]]
+        self._received = len(buffer) - position
         return found
 
     def _read_item(self, buffer: bytes, position: int) -> tuple[Arguments, int]:
@@ -87,7 +93,10 @@ class AofReader:
         return argv, position
 
     def _number(self, buffer: bytes, position: int, mark: int, begin: int) -> tuple[int, int]:
-        """Parse a header line that starts with `mark`. Returns its number and its end."""
+        """Parse a header line that starts with `mark`. Returns its number and its end.
+
+        `begin` is where the command starts in `buffer`. It serves to report the file offset of an error.
+        """
         if position >= len(buffer):
             raise NeedMore(position + 1)
         if buffer[position] != mark:

@@ -24,7 +24,9 @@ class AofWriter:
         self._parts = [annotation]
         self._database = _NO_DATABASE
         self._after_keys: list[Command] = []
+        """The commands of module data that must follow all keys. `end` writes them."""
         self.held_bytes = 0
+        """The memory of the buffered output."""
 
     def function(self, code: bytes) -> None:
         """Write the source of one function library."""
@@ -39,11 +41,12 @@ class AofWriter:
                 self._write(0, argv)
 
     def own_data(self, database: int, data: ModuleData) -> None:
-        """Write that of one database."""
+        """Write a plug-in's data that belongs to one database, and to no key."""
         for argv in data.commands():
             self._write(database, (OWN_DATA, *argv))
 
     def end(self) -> None:
+        """Write the commands that must follow all keys."""
         for argv in self._after_keys:
             self._write(0, argv)
 
@@ -54,7 +57,8 @@ class AofWriter:
         return data
 
     def clear(self) -> None:
-        self._parts, self.held_bytes = [], 0
+        self._parts = []
+        self.held_bytes = 0
 
     def add(self, database: int, key: bytes, value: Value, expiry_ms: int | None, access: AccessInfo) -> int:
         """Write a key and return its size in bytes. No command can restore `access`."""
@@ -63,11 +67,12 @@ class AofWriter:
     def add_in_pieces(
         self, database: int, key: bytes, value: Value, expiry_ms: int | None, access: AccessInfo
     ) -> Iterator[int]:
-        """Write a key, one command per step. Commands for other keys may come in between."""
+        """Write a key, one command per step, yielding its size. Other keys' commands may come in between."""
         commands = commands_for(key, value, expiry_ms, pads_listpacks=self._pads_listpacks)
         return (self._write(database, argv) for argv in commands)
 
     def _write(self, database: int, argv: tuple[bytes, ...]) -> int:
+        """Buffer a command, after a SELECT if the database changes. Returns the size of both."""
         encoded = encode_command(argv)
         if database != self._database:
             self._database = database
@@ -88,6 +93,7 @@ def commands_for(
 
 
 def with_expiry(commands: Iterator[Command], key: bytes, expiry_ms: int | None) -> Iterator[Command]:
+    """Follow `commands` with a PEXPIREAT if the key has an expiry."""
     return commands if expiry_ms is None else chain(commands, [(b"PEXPIREAT", key, b"%d" % expiry_ms)])
 
 

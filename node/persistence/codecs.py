@@ -52,8 +52,11 @@ class Dialect(NamedTuple):
     """The choices that RDB leaves to a writer."""
 
     string: StringEncoder = encode_string
+    """Encodes each string, with or without compression."""
     for_valkey: bool = False
+    """Whether a hash with expiring fields gets Valkey's encoding instead of Redis's."""
     pads_listpacks: bool = False
+    """Whether the listpacks of streams get the form that Redis up to 8.2 and Valkey 8 read."""
 
 
 Encoded = tuple[int, Iterator[bytes]]
@@ -78,10 +81,12 @@ def codec_of(value: Value) -> Codec[Value]:
 
 
 def _counted(kind: int, value: Sized, elements: Iterator[bytes]) -> Encoded:
+    """Return the object type `kind`, and the number of elements followed by their encodings."""
     return kind, chain((encode_length(len(value)),), elements)
 
 
 def _in_batches(name: bytes, key: bytes, argv: Iterator[bytes], per_element: int = 1) -> Iterator[Command]:
+    """Split `argv` among short commands `name key ...`. Each element consists of `per_element` arguments."""
     while batch := tuple(islice(argv, ELEMENTS_PER_COMMAND * per_element)):
         yield from _within_size(name, key, batch, per_element)
 
@@ -90,12 +95,13 @@ def _within_size(name: bytes, key: bytes, batch: Sequence[bytes], per_element: i
     """Return one command for the batch, or several if its elements are long."""
     if len(batch) == per_element or sum(map(len, batch)) <= BYTES_PER_COMMAND:
         return [(name, key, *batch)]
-    middle = len(batch) // per_element // 2 * per_element
+    middle = len(batch) // per_element // 2 * per_element  # between two elements
     halves = batch[:middle], batch[middle:]
     return [command for half in halves for command in _within_size(name, key, half, per_element)]
 
 
 def _appends(key: bytes, value: StringValue) -> Iterator[Command]:
+    """Yield APPENDs that build a string from short parts. An empty string takes one, to create its key."""
     for start in range(0, len(value) or 1, BYTES_PER_COMMAND):
         yield b"APPEND", key, bytes(memoryview(value)[start : start + BYTES_PER_COMMAND])
 
@@ -116,7 +122,7 @@ _SET: Codec[SetValue] = Codec(
 
 
 def _encode_sorted_set(value: SortedSet, dialect: Dialect) -> Encoded:
-    """The order is descending, so that Redis inserts each member at the head of its skip list."""
+    """Encode the members in descending order, so that Redis inserts each at the head of its skip list."""
     string = dialect.string
     if IS_COMPILED:
         return _counted(rdb.SORTED_SET, value, encode_scored(string, value))
@@ -125,6 +131,7 @@ def _encode_sorted_set(value: SortedSet, dialect: Dialect) -> Encoded:
 
 
 def _sorted_set_commands(key: bytes, value: SortedSet) -> Iterator[Command]:
+    """Yield the ZADDs that create a sorted set."""
     for start in range(0, len(value), ELEMENTS_PER_COMMAND):
         ranks = range(start, min(start + ELEMENTS_PER_COMMAND, len(value)))
         batch = [b""] * (2 * len(ranks))
@@ -140,6 +147,7 @@ def _encode_array(value: ArrayValue, dialect: Dialect) -> Encoded:
 
 
 def _array_commands(key: bytes, value: ArrayValue) -> Iterator[Command]:
+    """Yield the commands that create an array, and restore its cursor: where ARINSERT writes next."""
     pairs = ((b"%d" % index, text) for index, text in value.items())
     yield from _in_batches(b"ARMSET", key, chain.from_iterable(pairs), 2)
     if value.cursor:
@@ -147,6 +155,7 @@ def _array_commands(key: bytes, value: ArrayValue) -> Iterator[Command]:
 
 
 def _encode_hash(value: HashValue, dialect: Dialect) -> Encoded:
+    """Encode a hash: plainly, or if fields expire, in the form of Valkey or of Redis."""
     if not (isinstance(value, ExpiringHash) and value.expiries.at):
         return _counted(rdb.HASH, value, _encode_each(dialect.string, value.flattened()))
     fields = encode_expiring(dialect, value) if IS_COMPILED else _expiring_fields(dialect, value)
@@ -157,13 +166,20 @@ def _encode_hash(value: HashValue, dialect: Dialect) -> Encoded:
 
 
 def _expiring_fields(dialect: Dialect, value: ExpiringHash) -> Iterator[bytes]:
-    """Valkey's expiry has eight bytes (-1: none). Redis's is 1 + its distance from the earliest (0: none)."""
-    string, at, earliest = dialect.string, value.expiries.at, value.expiries.next_ms() or 0
+    """Encode each field with its value and its expiry.
+
+    Valkey's expiry has eight bytes (-1: none). Redis's is 1 + its distance from the earliest (0: none).
+    """
+    string = dialect.string
+    expiries = value.expiries.at
+    earliest = value.expiries.next_ms() or 0
     for field, content in value.items():
         if dialect.for_valkey:
-            yield string(field) + string(content) + at.get(field, -1).to_bytes(8, "little", signed=True)
+            at_ms = expiries.get(field, -1)
+            yield string(field) + string(content) + at_ms.to_bytes(8, "little", signed=True)
         else:
-            yield encode_length(at.get(field, earliest - 1) - earliest + 1) + string(field) + string(content)
+            at_ms = expiries.get(field, earliest - 1)
+            yield encode_length(at_ms - earliest + 1) + string(field) + string(content)
 
 
 def _hash_commands(key: bytes, value: HashValue) -> Iterator[Command]:
@@ -174,12 +190,14 @@ def _hash_commands(key: bytes, value: HashValue) -> Iterator[Command]:
 
 
 def _encode_stream(value: Stream, dialect: Dialect) -> Encoded:
+    """Encode a stream in the version of Redis 7.0, unless it has state that needs Redis 8.8."""
     if value.has_newer_state:  # no server that needs padding can read it
         return rdb.STREAM_5, encode_stream(value, dialect.string, kind=rdb.STREAM_5)
     return rdb.STREAM_2, encode_stream(value, dialect.string, pads_listpacks=dialect.pads_listpacks)
 
 
 def _module_commands(key: bytes, value: ModuleValue) -> Iterator[Command] | None:
+    """Return a module value's commands, or None for one RESTORE. Its generator starts at once."""
     commands = value.commands(key)
     return None if commands is None else started(commands)
 

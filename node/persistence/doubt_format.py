@@ -1,4 +1,7 @@
-"""How snapshots and the AOF list the keys in doubt. See `node/server/cluster/doubt_log.py`."""
+"""How snapshots and the AOF list the keys in doubt. See `node/server/cluster/doubt_log.py`.
+
+A key is in doubt if a migration may have left a copy of it on another shard.
+"""
 
 from __future__ import annotations
 

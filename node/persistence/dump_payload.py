@@ -41,7 +41,9 @@ MAX_BYTES = 512 << 20
 _FOOTER = Struct("<HQ")
 _FOOTER_BYTES = _FOOTER.size
 _NO_CHECKSUM = bytes(8)
-_STEP_BYTES, _LARGE_BYTES = 8 << 10, 64 << 10
+_STEP_BYTES = 8 << 10
+"""The input of one step of `read_in_steps`, unless a single item needs more."""
+_LARGE_BYTES = 64 << 10
 
 
 def dump(value: Value, *, for_valkey: bool = False, pads_listpacks: bool = False) -> bytes:
@@ -64,7 +66,10 @@ def version_for(value: Value, *, for_valkey: bool = False) -> int:
 
 
 def dumps_in_steps(value: Value) -> bool:
-    """Whether Python code may take long to encode the value, in the same way for every reader."""
+    """Whether the value is for `dump_in_steps`: it is a module's, or is large and needs Redis 8.8.
+
+    Python code may take long to encode these, and their encoding is the same for every reader.
+    """
     if isinstance(value, ModuleValue):
         return True
     return type_of(value).needs_redis_8_8(value) and effort_of(value) > LARGE_VALUE_ELEMENTS
@@ -73,12 +78,15 @@ def dumps_in_steps(value: Value) -> bool:
 def dump_in_steps(value: Value, max_bulk_bytes: int) -> Generator[None, None, bytes]:
     """Like `dump`, for a value that may have gigabytes. Raises CommandError if RESTORE could not take it."""
     payload = BytesIO()  # it gives its contents away without a copy
-    checksum, version = 0, version_for(value)
+    checksum = 0
+    version = version_for(value)
     if isinstance(value, ModuleValue):
         may_pause = value.saves_while_changing and value.effort() > LARGE_VALUE_ELEMENTS
-        kind, pieces = rdb.MODULE, encode_saved(value, encode_string)
+        kind = rdb.MODULE
+        pieces = encode_saved(value, encode_string)
     else:
-        codec, may_pause = codec_of(value), True
+        may_pause = True  # we encode a copy, so writes during a pause do not matter
+        codec = codec_of(value)
         kind, parts = codec.encode(copy_value(value), Dialect())
         pieces = iter(lambda: b"".join(islice(parts, codec.parts_per_piece)), b"")
     for piece in chain([bytes((kind,))], pieces):
@@ -142,13 +150,18 @@ def read_value(body: bytes, version: int = rdb.RDB_VERSION) -> Value:
 
 
 def takes_long(body: bytes) -> bool:
-    """Whether a payload or its body has a large value of a module or of Redis 8.8."""
+    """Whether to decode a payload or its body in steps: it is a large value of a module or of Redis 8.8."""
     return len(body) > _LARGE_BYTES and body[0] in (rdb.MODULE, rdb.ARRAY, rdb.STREAM_5)
 
 
 def read_in_steps(body: bytes) -> Generator[None, None, Value]:
-    """`read_value` for a body that `takes_long`. The reader gets it in parts, as from a file."""
-    reader, start, needed = ValueReader(body[0]), 1, 0
+    """Like `read_value`, in steps, for a body that `takes_long`.
+
+    The reader gets the body in parts, as from a file, and each part is one step.
+    """
+    reader = ValueReader(body[0])
+    start = 1  # after the type byte
+    needed = 0
     while True:
         source = RdbSource(body[start : start + max(needed, _STEP_BYTES)])
         try:
@@ -157,7 +170,8 @@ def read_in_steps(body: bytes) -> Generator[None, None, Value]:
         except NeedMore as more:
             if start + more.size > len(body):
                 raise CommandError(BAD_FORMAT) from RdbError("the value is cut short")
-            start, needed = start + source.position, more.size - source.position
+            start += source.position
+            needed = more.size - source.position
         except RdbError as error:
             raise CommandError(BAD_FORMAT) from error
         yield

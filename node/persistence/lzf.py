@@ -41,7 +41,9 @@ _CUT_SHORT = "compressed string ends inside an instruction"
 _MAX_EXPANSION = 88
 """A three-byte back reference expands to at most 264 bytes."""
 _WINDOW_BYTES = 8192
+"""The greatest distance of a back reference."""
 _STEP_BYTES = (1 << 20) // _MAX_EXPANSION
+"""The most input that cannot expand to more than a megabyte."""
 
 
 class Decompressor:
@@ -49,12 +51,14 @@ class Decompressor:
 
     def __init__(self) -> None:
         self._window = b""
+        """The end of the output so far, from which back references copy."""
 
     def step(self, data: bytes, start: int, end: int) -> tuple[bytes, int]:
         """Return the output of the next instructions between two positions, and where they end."""
         end = min(end, start + _STEP_BYTES)
         if data.startswith(COMPRESSED_ZEROS, start, end):
-            output, used = ZEROS, len(COMPRESSED_ZEROS)
+            output = ZEROS
+            used = len(COMPRESSED_ZEROS)
         else:
             # Stop before the next empty page, but leave room for one instruction.
             if (next_zeros := data.find(COMPRESSED_ZEROS, start + MAX_INSTRUCTION_BYTES, end)) >= 0:
@@ -79,7 +83,10 @@ def decompress(data: bytes, size: int) -> bytes:
 
 
 def _decompress_long(data: bytes, size: int) -> bytes:
-    """Other threads can run between the steps. A lack of memory shows before the first."""
+    """Decompress a long string in steps, between which other threads can run.
+
+    The result is allocated first, so a lack of memory shows before any work is done.
+    """
     if size > _MAX_EXPANSION * len(data):
         raise RdbError(WRONG_SIZE)
     result = BytesIO(bytes(size))  # it takes its contents, and gives them away, without a copy
@@ -89,7 +96,9 @@ def _decompress_long(data: bytes, size: int) -> bytes:
 
 def decompress_in_steps(data: bytes, size: int) -> Iterator[bytes]:
     """Yield the result of `decompress` in parts."""
-    decompressor, position, missing = Decompressor(), 0, size
+    decompressor = Decompressor()
+    position = 0
+    missing = size
     while position < len(data):
         output, position = decompressor.step(data, position, len(data))
         missing -= len(output)

@@ -15,13 +15,18 @@ MIN_COMPRESSED_BYTES = 256
 """Shorter strings are never compressed."""
 
 _RUN = bytes(64)
-"""The shortest run that is worth a turn of a loop in Python."""
+"""The shortest run that is worth an iteration of a loop in Python."""
 _PART_BYTES = 64 * 1024
 """Other threads run only between calls into C, so no call searches more."""
 _EMPTY_PART = bytes(_PART_BYTES)
-_MAX_LITERAL_BYTES, _MAX_COPY_BYTES, _MIN_LONG_COPY_BYTES = 32, 264, 9
-_FULL_LITERAL, _FULL_REPEAT = b"\x1f", b"\xe0\xff\0"
-"""The first byte of the longest literal, and the longest copy of the previous byte."""
+_MAX_LITERAL_BYTES = 32
+_MAX_COPY_BYTES = 264
+_MIN_LONG_COPY_BYTES = 9
+"""A copy of at least this length starts with 0xE0 or more, and has an extra byte for its length."""
+_FULL_LITERAL = b"\x1f"
+"""The first byte of the longest literal."""
+_FULL_REPEAT = b"\xe0\xff\0"
+"""The longest copy of the previous byte."""
 
 _ZEROS = re.compile(rb"\0*")
 _LITERAL_CONTENTS = re.compile(rb".{1,32}", re.DOTALL)
@@ -54,15 +59,16 @@ def _is_sparse(data: bytes | bytearray) -> bool:
 def compress_part(data: bytes | bytearray) -> bytes:
     """Compress a part of a string, even if it grows. The results can be joined."""
     parts: list[bytes] = []
-    done, is_empty = 0, data == _EMPTY_PART
+    done = 0
+    is_empty = data == _EMPTY_PART
     while (start := data.find(_RUN, done) + 1) > 0:  # the first zero is a literal, and the others repeat it
         end = len(data) if is_empty else _end_of(_ZEROS, data, start)
         full, rest = divmod(end - start, _MAX_COPY_BYTES)
         parts += _literals(data[done:start]), _FULL_REPEAT * full
         if rest < _MIN_LONG_COPY_BYTES:
-            done = end - rest
+            done = end - rest  # these few zeros join the next literal
         else:
-            parts.append(b"\xe0%c\0" % (rest - _MIN_LONG_COPY_BYTES))
+            parts.append(b"\xe0%c\0" % (rest - _MIN_LONG_COPY_BYTES))  # repeat the previous byte `rest` times
             done = end
     if done < len(data):
         parts.append(_literals(data[done:]))
@@ -70,6 +76,7 @@ def compress_part(data: bytes | bytearray) -> bytes:
 
 
 def _literals(text: bytes | bytearray) -> bytes:
+    """Encode `text` uncompressed: in pieces of up to 32 bytes, each after its length minus 1."""
     if len(text) <= _MAX_LITERAL_BYTES:
         return (len(text) - 1).to_bytes() + text
     *full, last = _LITERAL_CONTENTS.findall(text)
@@ -78,13 +85,16 @@ def _literals(text: bytes | bytearray) -> bytes:
 
 def expand(data: bytes, window: bytes) -> tuple[bytes, int]:
     """Return the output of all whole instructions, and where they end. `window` is the output before them."""
-    out, at, end = bytearray(window), 0, len(data)
+    out = bytearray(window)
+    at = 0
+    end = len(data)
     while at < end:
         control = data[at]
-        if control < 32:
+        if control < 32:  # a literal of `control + 1` bytes
             if (following := at + control + 2) > end:
                 break
             if control == 31 and following < end and data[following] == 31:
+                # Take a series of full literals at once, and delete their control bytes.
                 following = _end_of(_FULL_LITERALS, data, at)
                 literals = bytearray(data[at:following])
                 del literals[:: 1 + _MAX_LITERAL_BYTES]
@@ -93,6 +103,7 @@ def expand(data: bytes, window: bytes) -> tuple[bytes, int]:
                 out += data[at + 1 : following]
             at = following
             continue
+        # A back reference.
         if (following := at + (2 if control < 0xE0 else 3)) > end:
             break
         length = (control >> 5) + 2 if control < 0xE0 else data[at + 1] + _MIN_LONG_COPY_BYTES
@@ -101,10 +112,10 @@ def expand(data: bytes, window: bytes) -> tuple[bytes, int]:
             raise RdbError("compressed string copies from before its beginning")
         if length <= distance:
             out += out[start : start + length]
-        elif distance > 1:
+        elif distance > 1:  # it overlaps its own output, so a pattern repeats
             out += (out[start:] * (length // distance + 1))[:length]
-        else:
-            if length == _MAX_COPY_BYTES:
+        else:  # the last byte repeats
+            if length == _MAX_COPY_BYTES:  # take a series of these instructions at once
                 following = _end_of(_FULL_REPEATS, data, at)
                 length *= (following - at) // len(_FULL_REPEAT)
             out += out[start:] * length
@@ -114,6 +125,7 @@ def expand(data: bytes, window: bytes) -> tuple[bytes, int]:
 
 
 def _end_of(run: re.Pattern[bytes], data: bytes | bytearray, start: int) -> int:
+    """Return where the repetitions of a pattern that begin at `start` end."""
     found = run.match(data, start)
     assert found is not None, "a run may be empty"
     return found.end()

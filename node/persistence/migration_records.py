@@ -19,7 +19,10 @@ _match_name = re.compile(rb"[0-9a-z]{40}").fullmatch
 
 
 def foreign_handoff(name: bytes, stage: Stage, slots: int) -> Handoff:
-    """Raises ValueError if nodes.conf could not hold the name."""
+    """Return the handoff for a migration of Redis or Valkey. `slots` is a bit set.
+
+    Raises ValueError if nodes.conf could not hold the name.
+    """
     if not _match_name(name):
         raise ValueError("a slot migration has an invalid name")
     return Handoff(name.decode(), stage, slots, FOREIGN_PEER, "")

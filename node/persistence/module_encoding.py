@@ -30,7 +30,9 @@ from shoal.node.persistence.rdb_source import MAX_STRING_BYTES, RdbSource
 
 END, SIGNED, UNSIGNED, FLOAT, DOUBLE, STRING = range(6)
 """The kinds of item. Redis writes signed integers as UNSIGNED too."""
-BEFORE_KEYS, AFTER_KEYS = 1, 2
+BEFORE_KEYS = 1
+AFTER_KEYS = 2
+"""Where a file has a module's data that belongs to no key. The first item of such data is one of these."""
 IN_DATABASE = 4
 """Shoal's own. See `encode_own`."""
 
@@ -41,6 +43,7 @@ _KIND_NAMES = ("its end", "an integer", "an integer", "a float", "a double", "a 
 _WORD = 1 << 64
 _unpack_32_bits = Struct(">I").unpack_from
 _ZEROS_PER_PAUSE = 16
+"""How many empty pages are handled between two pauses."""
 
 T = TypeVar("T")
 S = TypeVar("S", bound=Saved)
@@ -48,6 +51,7 @@ S = TypeVar("S", bound=Saved)
 
 @cache
 def encode_id(name: str, version: int) -> bytes:
+    """Encode the 64-bit id of a type's name and version."""
     number = 0
     for character in name:
         number = number << 6 | _ALPHABET.index(character)
@@ -55,20 +59,24 @@ def encode_id(name: str, version: int) -> bytes:
 
 
 def decode_id(number: int) -> tuple[str, int]:
-    """Return the name and the version."""
-    return "".join(_ALPHABET[number >> shift & 63] for shift in range(58, 4, -6)), number & MAX_VERSION
+    """Return the name and the version in a 64-bit id."""
+    name = "".join(_ALPHABET[number >> shift & 63] for shift in range(58, 4, -6))
+    return name, number & MAX_VERSION
 
 
 # --- writing -------------------------------------------------------------------------------------------
 
 
 def started(steps: Iterator[T]) -> Iterator[T]:
-    """Run a generator up to its first `yield` now, for `ModuleValue.saves_while_changing`."""
+    """Run a generator up to its first `yield` now, and return an iterator over all its items.
+
+    A value that `saves_while_changing` captures its contents before that `yield`.
+    """
     return chain(list(islice(steps, 1)), steps)
 
 
 def encode_saved(saved: Saved, string: StringEncoder, first: Iterable[Item] = ()) -> Iterator[bytes]:
-    """Encode the id and the items in pieces. An empty piece is a pause."""
+    """Encode the id, the items in `first` and those of `saved`, in pieces. An empty piece is a pause."""
     head = encode_id(saved.type_name, saved.saved_version())
     return _pieces(head, chain(first, started(saved.save())), string)
 
@@ -83,7 +91,12 @@ def encode_own(saved: Saved, string: StringEncoder, database: int, when: int) ->
 
 
 def _pieces(head: bytes, items: Iterable[Item], string: StringEncoder) -> Iterator[bytes]:
-    piece, count = bytearray(head), 0
+    """Encode `head`, the items and END, in pieces of limited size. An empty piece is a pause.
+
+    Each item starts with its kind: 2 is UNSIGNED, and 5 is STRING.
+    """
+    piece = bytearray(head)
+    count = 0
     for item in items:
         if item is None:
             yield b""
@@ -97,7 +110,7 @@ def _pieces(head: bytes, items: Iterable[Item], string: StringEncoder) -> Iterat
             yield bytes(piece)
             piece.clear()
             yield from _compressed(item, size)
-        else:
+        else:  # a string that is long or in parts: uncompressed, and spread over as many pieces as it needs
             views = [memoryview(part).cast("B") for part in _parts_of_string(item)]
             piece += b"\x05" + encode_length(sum(map(len, views)))
             for view in views:
@@ -109,12 +122,16 @@ def _pieces(head: bytes, items: Iterable[Item], string: StringEncoder) -> Iterat
         count += 1
         if count >= PIECE_ITEMS or len(piece) >= PIECE_BYTES:
             yield bytes(piece)
-            piece, count = bytearray(), 0
+            piece = bytearray()
+            count = 0
     yield bytes(piece) + b"\x00"
 
 
 def _is_sparse(pages: Pages) -> Generator[bytes, None, bool]:
-    """Whether three quarters of the bytes are zeros. Compressing other pages takes long, and gains little."""
+    """Whether three quarters of the bytes are zeros. Compressing other pages takes long, and gains little.
+
+    It yields pauses while it counts.
+    """
     size = sum(map(len, pages))
     if size > MAX_STRING_BYTES:
         return False
@@ -130,7 +147,7 @@ def _is_sparse(pages: Pages) -> Generator[bytes, None, bool]:
 
 
 def _compressed_size(pages: Pages) -> Generator[bytes, None, int | None]:
-    """Return None if the pages are better left as they are."""
+    """Return the pages' size after compression, or None if they are better left alone. It yields pauses."""
     if not (yield from _is_sparse(pages)):
         return None
     size = 0
@@ -143,23 +160,28 @@ def _compressed_size(pages: Pages) -> Generator[bytes, None, int | None]:
 
 
 def _compressed(pages: Pages, size: int) -> Iterator[bytes]:
-    """The size comes first. Each page is compressed twice, so that the result need not be held."""
+    """Encode the pages as one string item whose compressed size is `size`.
+
+    The size comes first. So `_compressed_size` has compressed each page before, without holding the result.
+    """
     yield b"\x05" + compressed_head(size, sum(map(len, pages)))
     for page in pages:
         if page == ZEROS:
             yield COMPRESSED_ZEROS
         else:
             yield compress_part(page)
-            yield b""  # a short piece does not tell how long it took
+            yield b""  # a pause, because a short piece does not tell how long it took
 
 
 def _encode_integer(number: int) -> bytes:
+    """Encode a signed or unsigned 64-bit number as a length, in two's complement."""
     if not -_WORD // 2 <= number < _WORD:
         raise ValueError(f"{number} does not fit in 64 bits")
     return encode_length(number % _WORD)
 
 
 def _parts_of_string(item: object) -> Iterable[bytes | bytearray | memoryview]:
+    """Return the buffers that make up a string item. Raises TypeError if it is no item at all."""
     if isinstance(item, bytes | bytearray | memoryview):
         return (item,)
     if isinstance(item, list):
@@ -171,14 +193,20 @@ def _parts_of_string(item: object) -> Iterable[bytes | bytearray | memoryview]:
 
 
 class _Parts:
-    """Cuts a string into parts of one size."""
+    """Cuts a string into parts of one size as it arrives. `shared` replaces each part that equals it."""
 
     def __init__(self, size: int, shared: bytearray | None) -> None:
-        self._size, self._shared, self._rest = size, shared, b""
+        self._size = size
+        self._shared = shared
+        self._rest = b""
+        """The bytes that do not fill a part yet."""
         self._parts: list[bytearray] = []
 
     def add(self, data: bytes) -> None:
-        data, size, shared = self._rest + data, self._size, self._shared
+        """Take the next bytes of the string."""
+        data = self._rest + data
+        size = self._size
+        shared = self._shared
         end = len(data) - len(data) % size
         for start in range(0, end, size):
             part = bytearray(memoryview(data)[start : start + size])
@@ -186,11 +214,16 @@ class _Parts:
         self._rest = data[end:]
 
     def finish(self) -> list[bytearray]:
+        """Return all parts. The last one may be shorter."""
         return [*self._parts, bytearray(self._rest)] if self._rest else self._parts
 
 
 class ItemReader:
-    """Implements `Items`. A method that lacks input yields the size that `source` must have."""
+    """Implements `Items`, with which a plug-in's `load` reads its data.
+
+    The methods return generators. One that lacks input yields the size that `source` must have, and
+    `SavedReader` replaces `source` before it resumes.
+    """
 
     def __init__(self, version: int) -> None:
         self.version = version
@@ -200,19 +233,25 @@ class ItemReader:
         return self._item(UNSIGNED, RdbSource.length)
 
     def unsigneds(self, count: int) -> Loading[list[int]]:
+        """Read `count` unsigned integers."""
         numbers: list[int] = []
         while len(numbers) < count:
-            # The lengths of up to 32 bits are inlined, which is five times as fast.
-            data, at = self.source.data, self.source.position
+            # The lengths of up to 32 bits are inlined, which is five times as fast. Each takes at most
+            # six bytes with its kind, so the loop cannot pass the end of the input.
+            data = self.source.data
+            at = self.source.position
             for _ in range(min(count - len(numbers), (len(data) - at) // 6)):
                 if data[at] != UNSIGNED or (first := data[at + 1]) > 0x80:
                     break
-                if first < 0x40:
-                    number, at = first, at + 2
-                elif first < 0x80:
-                    number, at = (first & 0x3F) << 8 | data[at + 2], at + 3
+                if first < 0x40:  # 6 bits
+                    number = first
+                    at += 2
+                elif first < 0x80:  # 14 bits
+                    number = (first & 0x3F) << 8 | data[at + 2]
+                    at += 3
                 else:
-                    number, at = _unpack_32_bits(data, at + 2)[0], at + 6
+                    number = _unpack_32_bits(data, at + 2)[0]
+                    at += 6
                 numbers.append(number)
             self.source.position = at
             if len(numbers) < count:
@@ -233,6 +272,7 @@ class ItemReader:
         return self._item(STRING, RdbSource.string)
 
     def rest(self) -> Loading[list[Item]]:
+        """Read all items up to END, whatever their kinds. END itself stays unread."""
         readers: dict[int, Callable[[], Loading[Item]]] = {
             SIGNED: self.unsigned, UNSIGNED: self.unsigned, FLOAT: self.float32, DOUBLE: self.double
         }  # fmt: skip
@@ -244,7 +284,9 @@ class ItemReader:
             items.append((yield from readers.get(kind, self.string)()))
 
     def string_parts(self, size: int, shared: bytearray | None = None) -> Loading[list[bytearray]]:
-        head, parts = (yield from self._item(STRING, RdbSource.start_string)), _Parts(size, shared)
+        """Read a long string as it arrives, in parts of `size` bytes. See `_Parts` for `shared`."""
+        head = yield from self._item(STRING, RdbSource.start_string)
+        parts = _Parts(size, shared)
         if isinstance(head, bytes):
             parts.add(head)
             return parts.finish()
@@ -258,6 +300,7 @@ class ItemReader:
         return parts.finish()
 
     def _decompress(self, left: int, missing: int, parts: _Parts) -> Loading[None]:
+        """Decompress `left` bytes of input into `parts`. Raises RdbError unless they give `missing` bytes."""
         decompressor = Decompressor()
         while left and missing >= 0:
             yield from self._await(min(left, MAX_INSTRUCTION_BYTES))
@@ -270,6 +313,7 @@ class ItemReader:
             raise RdbError(WRONG_SIZE)
 
     def _await(self, size: int) -> Loading[None]:
+        """Suspend until `size` unread bytes have arrived."""
         while self.source.position + size > len(self.source.data):
             yield self.source.position + size
 
@@ -277,6 +321,7 @@ class ItemReader:
         return self._item(END, lambda source: None)
 
     def _item(self, expected: int, read: Callable[[RdbSource], T]) -> Loading[T]:
+        """Check the next item's kind, and decode it with `read`. If input is missing, wait and start over."""
         while True:
             before = self.source.position
             try:
@@ -286,7 +331,8 @@ class ItemReader:
                     raise RdbError(f"expected {_KIND_NAMES[expected]}, found {found}")
                 return read(self.source)
             except NeedMore as more:
-                self.source.position, size = before, more.size
+                self.source.position = before
+                size = more.size
             yield size
 
 
@@ -315,6 +361,7 @@ class SavedReader(Generic[S]):
 
 
 def _load(cls: type[S], items: ItemReader) -> Loading[S]:
+    """Run the class's `load`, and check that it has read all items and returned its own type."""
     loaded = yield from cls.load(items)
     if type(loaded) is not cls:
         raise TypeError(f"`load` returned a {type(loaded).__qualname__}")
@@ -338,6 +385,7 @@ def uncompressed(source: RdbSource) -> Iterator[bytes]:
 
 
 def _uncompressed_string(source: RdbSource) -> Iterator[bytes]:
+    """Read a string item after its kind, and yield its uncompressed encoding, including the kind."""
     head = source.start_string()
     size, compressed_size = (len(head), None) if isinstance(head, bytes) else head
     yield b"\x05" + encode_length(size)

@@ -24,7 +24,7 @@ _STRING, _INTEGER, _FLOAT, _SHORT_STRING = range(4)
 
 
 def encode_array(value: ArrayValue, string: StringEncoder) -> Iterator[bytes]:
-    """Every element is written as a string. Redis chooses its compact forms while it loads."""
+    """Encode an array, with every element as a string. Redis chooses its compact forms while it loads."""
     yield encode_length(len(value)) + (b"\1" + encode_length(value.cursor - 1) if value.cursor else b"\0")
     kind = encode_length(_STRING)
     for index, text in value.items():
@@ -32,17 +32,22 @@ def encode_array(value: ArrayValue, string: StringEncoder) -> Iterator[bytes]:
 
 
 class ArrayReader:
-    """Like `ValueReader`, it keeps every complete element."""
+    """Reads one array incrementally. Like `ValueReader`, it keeps every complete element."""
 
     def __init__(self) -> None:
         self._value = ArrayValue()
         self._count: int | None = None
+        """The announced number of elements, once the header has been read."""
 
     def read(self, source: RdbSource) -> ArrayValue:
-        value, before = self._value, source.position
+        """Return the array. After NeedMore, call again with the input from the current position."""
+        value = self._value
+        before = source.position
         try:
             if self._count is None:
-                self._count, value.cursor = source.length(), _cursor(source)
+                count = source.length()
+                value.cursor = _cursor(source)
+                self._count = count  # last, so that NeedMore restarts the whole header
             while len(value) < self._count:
                 if IS_COMPILED:
                     read_array_elements(source, value.put, self._count - len(value) - 1)
@@ -56,6 +61,7 @@ class ArrayReader:
 
 
 def _cursor(source: RdbSource) -> int:
+    """Read the array's cursor, which is stored as the index before it. Returns 0 if it is unset."""
     is_set = source.length()
     if is_set > 1:
         raise RdbError("an array's cursor is neither set nor unset")
@@ -70,6 +76,7 @@ def _index(source: RdbSource) -> int:
 
 
 def _element(source: RdbSource) -> bytes:
+    """Read an element's kind and value. A number is returned as its text, and a whole float ends in `.0`."""
     kind = source.length()
     if kind in (_STRING, _SHORT_STRING):
         return source.string()

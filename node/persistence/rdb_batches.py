@@ -14,7 +14,9 @@ from shoal.node.persistence import rdb_format as rdb
 from shoal.node.persistence.rdb_primitives import encode_compressed, encode_string
 
 _ONE_BYTE_LENGTHS = 64
+"""A length below this is encoded as one byte. A string of such a length counts as short."""
 _MAX_ENTRY_BYTES = 1 + 2 * _ONE_BYTE_LENGTHS
+"""The type byte, a short key and a short value."""
 _STRING = bytes((rdb.STRING,))
 _LENGTHS = [bytes((length,)) for length in range(_ONE_BYTE_LENGTHS)]
 _HEADS = [_STRING + length for length in _LENGTHS]
@@ -37,7 +39,8 @@ def decode_batch(data: bytes, position: int) -> tuple[StringBatch, Sequence[Valu
 
     The compiled version also reads values other than short strings; see `EntryBatch.values`.
     """
-    strings, start = StringBatch(), position
+    strings = StringBatch()
+    start = position
     while position < len(data) - _MAX_ENTRY_BYTES and data[position] == rdb.STRING:
         key_start = position + 2
         key_end = key_start + data[position + 1]

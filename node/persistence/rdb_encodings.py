@@ -31,13 +31,18 @@ def ziplist(blob: bytes) -> list[bytes]:
         raise RdbError("ziplist: the size or the end is wrong")
     tail, count = unpack_from("<IH", blob, 4)
     elements: list[bytes] = []
-    position, end = 10, len(blob) - 1
-    last, previous_size = 10, 0
+    position = 10  # after the header
+    end = len(blob) - 1
+    last = position
+    previous_size = 0
     while position < end:
-        last, start = position, position + 1
+        last = position
+        # An entry starts with the size of the one before it: in one byte, or in four after 0xFE.
         stated = blob[position]
+        start = position + 1
         if stated == 0xFE:
-            stated, start = int.from_bytes(_piece(blob, start, 4), "little"), position + 5
+            stated = int.from_bytes(_piece(blob, start, 4), "little")
+            start = position + 5
         if stated != previous_size:
             raise RdbError("ziplist: an entry misstates the length of the one before it")
         element, size = _ziplist_element(blob, start)
@@ -55,24 +60,25 @@ def _ziplist_element(blob: bytes, position: int) -> tuple[bytes, int]:
     """Return an element and its encoded size, excluding the previous-length field."""
     first = _piece(blob, position, 1)[0]
     kind = first >> 6
-    if kind == 0:
+    if kind == 0:  # a string with a 6-bit length
         return _piece(blob, position + 1, first), 1 + first
-    if kind == 1:
+    if kind == 1:  # with a 14-bit length
         size = (first & 0x3F) << 8 | _piece(blob, position + 1, 1)[0]
         return _piece(blob, position + 2, size), 2 + size
-    if first == 0x80:
+    if first == 0x80:  # with a 32-bit length
         size = int.from_bytes(_piece(blob, position + 1, 4), "big")
         return _piece(blob, position + 5, size), 5 + size
     if first in _ZIPLIST_INTEGERS:
         size = _ZIPLIST_INTEGERS[first]
         number = int.from_bytes(_piece(blob, position + 1, size), "little", signed=True)
         return b"%d" % number, 1 + size
-    if 0xF1 <= first <= 0xFD:
+    if 0xF1 <= first <= 0xFD:  # an integer from 0 to 12, in the low bits
         return b"%d" % ((first & 0x0F) - 1), 1
     raise RdbError(f"ziplist: unknown entry {first:#x}")
 
 
 _ZIPLIST_INTEGERS = {0xC0: 2, 0xD0: 4, 0xE0: 8, 0xF0: 3, 0xFE: 1}
+"""The size of an integer, by the first byte of its entry."""
 
 
 def intset(blob: bytes) -> list[bytes]:
@@ -96,7 +102,8 @@ def zipmap(blob: bytes) -> list[bytes]:
     if len(blob) < 2 or blob[-1] != _END:
         raise RdbError("zipmap: the end is wrong")
     elements: list[bytes] = []
-    position, end = 1, len(blob) - 1
+    position = 1
+    end = len(blob) - 1
     while position < end:
         size, position = _zipmap_length(blob, position)
         elements.append(_piece(blob, position, size))
@@ -106,7 +113,7 @@ def zipmap(blob: bytes) -> list[bytes]:
         position += 1 + size + spare
     if position != end:
         raise RdbError("zipmap: the last value passes the end")
-    if blob[0] < 254 and blob[0] != len(elements) // 2:
+    if blob[0] < 254 and blob[0] != len(elements) // 2:  # 254 stands for an unknown count
         raise RdbError(f"zipmap: holds {len(elements) // 2} fields, not {blob[0]}")
     if not elements:
         raise RdbError("zipmap: holds no field")
@@ -114,6 +121,7 @@ def zipmap(blob: bytes) -> list[bytes]:
 
 
 def _zipmap_length(blob: bytes, position: int) -> tuple[int, int]:
+    """Return a length and where it ends. It has one byte, or four after the byte 254."""
     first = _piece(blob, position, 1)[0]
     if first < 254:
         return first, position + 1

@@ -37,6 +37,7 @@ class RdbLoader:
     ) -> None:
         self.reader = RdbReader(verify_checksum=verify_checksum)
         self.loaded = 0
+        """The number of keys that have been stored."""
         self.expired: list[tuple[int, bytes]] = []
         """The database and name of each expired key that was dropped."""
         self.auxiliary: dict[bytes, bytes] = {}
@@ -75,6 +76,7 @@ class RdbLoader:
                 self._keyspace.set_module_data(self._keyspace.module_data | {type(event): event})
 
     def _add_batch(self, batch: EntryBatch) -> None:
+        """Store a batch at once, or key by key if the database has observers that must see each key."""
         index, strings, values = batch
         if self._database(index).observes_loaded(b"" if value is None else value for value in values):
             self.apply(batch.entries())
@@ -93,8 +95,10 @@ class RdbLoader:
         return databases[index]
 
     def _add(self, entry: RdbEntry) -> None:
+        """Store one key with its expiry and its last access, or drop it if it has expired."""
         index, key, value, expiry_ms, idle_seconds, frequency = entry
-        keyspace, database = self._keyspace, self._database(index)
+        keyspace = self._keyspace
+        database = self._database(index)
         if expiry_ms is not None and expiry_ms <= keyspace.now_ms and not self._keep_expired:
             self.expired.append((index, key))
             return

@@ -34,6 +34,7 @@ def encode_compressed(text: bytes | bytearray) -> bytes:
 
 
 def compressed_head(compressed_size: int, size: int) -> bytes:
+    """Encode what precedes the bytes of a compressed string."""
     return _COMPRESSED + encode_length(compressed_size) + encode_length(size)
 
 

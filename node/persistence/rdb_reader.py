@@ -30,6 +30,7 @@ else:
 
 _METADATA_CLASS_BYTES = 4
 _MAY_BE_IGNORED = 1
+"""A flag of a module's metadata for a key."""
 
 
 class RdbEntry(NamedTuple):
@@ -128,6 +129,7 @@ class RdbReader:
 
     def __init__(self, *, verify_checksum: bool = True, skips_unknown_types: bool = False) -> None:
         self.version = 0
+        """The RDB version, or 0 until the header has been read."""
         self.finished = False
         self.surplus = b""
         """The input that followed the end of the RDB data."""
@@ -138,20 +140,27 @@ class RdbReader:
         self.encodings: dict[tuple[int, bytes], list[bytes]] = {}
         """By database and key: the type byte and the input of each module value. The caller removes them."""
         self._encoding: list[bytes] | None = None
+        """The entry of `encodings` for the value that is being read."""
         self._verify_checksum = verify_checksum
         self._skips_unknown_types = skips_unknown_types
         self._checksum = 0
         self._pieces: list[bytes] = []
+        """The input after `offset`."""
         self._received = 0
+        """The total size of `_pieces`."""
         self._needed = 0
+        """The size that `_pieces` must reach before it is worth parsing again."""
         self._events: list[Event] = []
         self._handoffs: list[Handoff] = []
+        """The slot migrations of Redis or Valkey that the data has recorded so far."""
         self._database = 0
         self._key = b""
         self._value: ValueReader | None = None
+        """The reader of the value of `_key`, while that is incomplete."""
         self._data: SavedReader[ModuleData] | None = None
+        """The reader of a module's data that belongs to no key, while that is incomplete."""
         self._data_owner = 0
-        """The database that it belongs to, or 0 for the whole dataset."""
+        """The database that this data belongs to, or 0 for the whole dataset."""
         self._is_skipping = False
         """Whether the next bytes are items of an unknown module."""
         self._reset_attributes()
@@ -173,7 +182,7 @@ class RdbReader:
                 complete = source.position
         except NeedMore as more:
             if self._value is not None or self._data is not None:
-                complete = source.position
+                complete = source.position  # these readers keep what they have consumed
             self._needed = more.size - complete
             self._add_to_checksum(source.data, complete)
         except RdbError:
@@ -182,9 +191,12 @@ class RdbReader:
         self.offset += complete
         rest = source.data[complete:]
         if self.finished:
-            self.surplus, rest = rest, b""
-        self._pieces, self._received = [rest], len(rest)
-        events, self._events = self._events, []
+            self.surplus = rest
+            rest = b""
+        self._pieces = [rest]
+        self._received = len(rest)
+        events = self._events
+        self._events = []
         return events
 
     def _read_item(self, source: RdbSource) -> None:
@@ -203,7 +215,7 @@ class RdbReader:
             self._read_header(source.take(9))
             return
         kind = source.byte()
-        if kind >= rdb.KEY_NOT_EVICTED:
+        if kind >= rdb.KEY_NOT_EVICTED:  # the lowest opcode
             self._read_opcode(kind, source)
             return
         key = source.string()
@@ -220,6 +232,7 @@ class RdbReader:
         self._read_value(source, self._value)
 
     def _read_value(self, source: RdbSource, reader: ValueReader) -> None:
+        """Read or resume the value of the current key, and emit its event once it is complete."""
         start = source.position
         try:
             value = reader.read(source)
@@ -227,7 +240,8 @@ class RdbReader:
             if not (self._skips_unknown_types and isinstance(error, UnknownModuleError)):
                 raise RdbError(f"cannot load the key {self._key!r}: {error}") from None
             self._events.append(SkippedKey(error.name, self._expiry_ms))
-            self._value, self._is_skipping = None, True
+            self._value = None
+            self._is_skipping = True
             self._reset_attributes()
             return
         finally:
@@ -244,6 +258,7 @@ class RdbReader:
             self._read_batch(source)
 
     def _read_batch(self, source: RdbSource) -> None:
+        """Read the simple keys that follow, if any, on the fast path."""
         strings, values, source.position = decode_batch(source.data, source.position)
         if strings:
             self._events.append(EntryBatch(self._database, strings, values))
@@ -255,11 +270,13 @@ class RdbReader:
         self._reset_attributes()
 
     def _reset_attributes(self) -> None:
+        """Forget the expiry and the last access. Their opcodes precede a key, and apply only to that one."""
         self._expiry_ms: int | None = None
         self._idle_seconds: int | None = None
         self._frequency: int | None = None
 
     def _read_header(self, header: bytes) -> None:
+        """Take the version from the first nine bytes, such as `REDIS0010`. Raises RdbError."""
         for magic in rdb.SIGNATURES:
             digits = header.removeprefix(magic)
             if len(digits) < len(header) and digits.isdigit():
@@ -270,6 +287,7 @@ class RdbReader:
         raise RdbError("not RDB data: it does not begin with a known signature")
 
     def _read_opcode(self, opcode: int, source: RdbSource) -> None:
+        """Read an opcode's operands, and update the state or emit an event."""
         if opcode == rdb.EXPIRY_MS:
             self._expiry_ms = int.from_bytes(source.take(8), "little", signed=True)
         elif opcode == rdb.EXPIRY_SECONDS:
@@ -283,7 +301,7 @@ class RdbReader:
         elif opcode == rdb.RESIZE_DATABASE:
             self._events.append(ExpectedSize(self._database, source.length(), source.length()))
         elif opcode == rdb.SLOT_INFO:
-            for _ in range(3):
+            for _ in range(3):  # the slot and two size hints, which Shoal does not need
                 source.length()
         elif opcode == rdb.AUX:
             self._read_auxiliary(source.string(), source.string())
@@ -320,6 +338,7 @@ class RdbReader:
             self._events.append(Auxiliary(HANDOFFS_FIELD, format_handoffs(self._handoffs).encode()))
 
     def _read_auxiliary(self, name: bytes, value: bytes) -> None:
+        """Emit an auxiliary field. One that wraps a module's optional data is decoded as that data."""
         if name == REDIS_TASK_FIELD and value:
             self._add_migration(lambda: parse_redis_task(value))
         if name != rdb.OPTIONAL_DATA:
@@ -332,17 +351,23 @@ class RdbReader:
                 self._add_data(self._data.read(source))
         except NeedMore:
             raise RdbError("a module's data ends too early") from None
-        self._data, self._is_skipping = None, False
+        self._data = None
+        self._is_skipping = False
 
     def _add_data(self, data: ModuleData) -> None:
+        """Emit a module's data, for its database or for the whole dataset."""
         self._events.append(OwnData(self._data_owner, data) if self._data_owner else data)
 
     def _begin_module_data(self, source: RdbSource) -> None:
-        """Data of an unknown module is skipped, because the keys can be used without it."""
+        """Read the header of a module's data that belongs to no key, and prepare to read or skip its items.
+
+        Data of an unknown module is skipped, because the keys can be used without it.
+        """
         name, version = decode_id(source.length())
-        _, when = source.length(), source.length()
+        source.length()  # each item starts with its kind, which is UNSIGNED here
+        when = source.length()
         self._data_owner = 0
-        if when == IN_DATABASE:
+        if when == IN_DATABASE:  # three more items follow (see `encode_own`)
             _, self._data_owner, _, version, _, when = [source.length() for _ in range(6)]
         load_type(name)
         cls = DATA_CLASSES.get((name, when == AFTER_KEYS))
@@ -353,6 +378,7 @@ class RdbReader:
             self._data = SavedReader(cls, version)
 
     def _end(self, source: RdbSource) -> None:
+        """Verify the checksum that follows the EOF opcode. A stored 0 means that none was computed."""
         covered = source.position
         if self.version >= rdb.CHECKSUM_SINCE_VERSION:
             expected = int.from_bytes(source.take(8), "little")

@@ -10,6 +10,7 @@ from shoal.node.persistence.lzf import decompress
 
 MAX_STRING_BYTES = (1 << 32) - 1
 _INTEGER_BYTES = {0: 1, 1: 2, 2: 4}
+"""The size of an integer-encoded string, by the number of its encoding."""
 _COMPRESSED = 3
 
 
@@ -39,8 +40,9 @@ class RdbSource:
 
     def length(self) -> int:
         """Read an unsigned number: a size, count or database index."""
-        data, position = self.data, self.position
-        if position < len(data) and data[position] < 64:
+        data = self.data
+        position = self.position
+        if position < len(data) and data[position] < 64:  # the fast path: a length of one byte
             self.position = position + 1
             return data[position]
         number, is_encoding = self._length_or_encoding()
@@ -50,8 +52,9 @@ class RdbSource:
 
     def string(self) -> bytes:
         """Read a plain, integer-encoded or compressed string."""
-        data, position = self.data, self.position
-        if position < len(data) and data[position] < 64:
+        data = self.data
+        position = self.position
+        if position < len(data) and data[position] < 64:  # the fast path: a length of one byte
             start = position + 1
             end = start + data[position]
             if end <= len(data):
@@ -65,9 +68,9 @@ class RdbSource:
             raise
 
     def start_string(self) -> tuple[int, int | None] | bytes:
-        """Read only the size of a string whose bytes follow, and their number if they are compressed.
+        """Read a string's header, so that the caller can read its bytes in parts.
 
-        A string that cannot be read in parts is read whole.
+        Returns its size, and its compressed size or None. An integer-encoded string is returned whole.
         """
         before = self.position
         size, is_encoding = self._length_or_encoding()
@@ -80,6 +83,7 @@ class RdbSource:
         return self.string()
 
     def _any_string(self) -> bytes:
+        """Read a string in any encoding. After NeedMore, the caller must restore the position."""
         number, is_encoding = self._length_or_encoding()
         if not is_encoding:
             return self.take(_checked_size(number))
@@ -92,7 +96,13 @@ class RdbSource:
         raise RdbError(f"unknown string encoding {number}")
 
     def _length_or_encoding(self) -> tuple[int, bool]:
-        data, position = self.data, self.position
+        """Read a length, or the number of a special string encoding. The flag is True for the latter.
+
+        The top two bits of the first byte select the form: 0 is a length of 6 bits, 1 one of 14 bits, 2 one
+        of 32 or 64 bits in the following bytes, and 3 an encoding.
+        """
+        data = self.data
+        position = self.position
         if position >= len(data):
             raise NeedMore(position + 1)
         first = data[position]

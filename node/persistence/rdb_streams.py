@@ -47,6 +47,7 @@ _PENDING_PER_STEP = 16
 _DAMAGED = "Stream listpack integrity check failed"
 
 Primitive = Callable[[RdbSource], Any]
+"""Reads one field. The generators below yield such a function, and `StreamReader` sends them its result."""
 Reading = Generator[Primitive, Any, Stream]
 Unassigned = dict[int, tuple[int, int]]
 """The delivery time and count of each pending entry whose consumer has not been read yet."""
@@ -61,7 +62,10 @@ def encode_stream(
     pads_listpacks: bool = False,
     kind: int = rdb.STREAM_2,
 ) -> Iterator[bytes]:
-    """Encode a stream, one node or a few pending entries per step. `listpack.py` explains padding."""
+    """Encode a stream, one node or a few pending entries per step. `listpack.py` explains padding.
+
+    `kind` is the object type, STREAM_2 or STREAM_5.
+    """
     # A trim can leave a node with only deleted entries, and Redis 8.8 refuses data with such a node.
     nodes = [node for _, chunk in stream.nodes.chunks for node in chunk if node.offsets]
     yield encode_length(len(nodes))
@@ -97,11 +101,13 @@ def encode_stream(
 
 
 def _joined(parts: Iterator[bytes]) -> Iterator[bytes]:
+    """Join small parts in groups, so that each step has enough work."""
     while joined := b"".join(islice(parts, _PENDING_PER_STEP)):
         yield joined
 
 
 def _encode_producers(stream: Stream) -> Iterator[bytes]:
+    """Encode the state of idempotent producers: two limits, each producer's messages, and two counters."""
     producers = stream.producers or new_producers()
     yield from map(encode_length, (producers.duration, producers.max_size, len(producers.by_name)))
     for name, producer in producers.by_name.pairs():
@@ -121,6 +127,7 @@ def _encode_id(entry_id: int) -> bytes:
 
 
 def _encode_two_lengths(entry_id: int) -> bytes:
+    """Encode an ID as its milliseconds and its sequence number."""
     return encode_length(entry_id >> SEQUENCE_BITS) + encode_length(entry_id & SEQUENCE_MAX)
 
 
@@ -157,8 +164,12 @@ class StreamReader:
 
 
 def _read_stream(kind: int) -> Reading:
-    """Yield the reader of each primitive and receive its result. Redundant fields must agree."""
-    stream, min_id = Stream(), 0
+    """Read a whole stream, and check that redundant fields agree.
+
+    It yields the reader of each primitive and receives its result.
+    """
+    stream = Stream()
+    min_id = 0
     for _ in range((yield RdbSource.length)):
         node = _node(*(yield _key_and_listpack))
         if node.first_id < min_id:
@@ -195,7 +206,8 @@ def _read_stream(kind: int) -> Reading:
 
 def _read_producers(stream: Stream) -> Generator[Primitive, Any, None]:
     """Read two limits, each producer's messages, and two counters. Redis saves them for every stream."""
-    duration, max_size = (yield RdbSource.length), (yield RdbSource.length)
+    duration = yield RdbSource.length
+    max_size = yield RdbSource.length
     if not (1 <= duration <= MAX_DURATION and 1 <= max_size <= MAX_SIZE):
         raise RdbError("a stream's limits for idempotent producers are out of range")
     producers = new_producers(duration, max_size)
@@ -203,7 +215,8 @@ def _read_producers(stream: Stream) -> Generator[Primitive, Any, None]:
         name = yield RdbSource.string
         for _ in range((yield RdbSource.length)):
             producers.record(name, (yield RdbSource.string), (yield _two_lengths))
-    producers.added, producers.duplicates = (yield _int64), (yield _int64)
+    producers.added = yield _int64
+    producers.duplicates = yield _int64
     if producers.tracked or producers.added or producers.duplicates or (duration, max_size) != DEFAULT_LIMITS:
         stream.producers = producers
 
@@ -260,6 +273,12 @@ def _node(first_id: int, blob: bytes) -> StreamNode:
 
 
 def _node_of_elements(first_id: int, elements: list[bytes]) -> StreamNode:
+    """Rebuild a node entry by entry from the elements of its listpack, and check their consistency.
+
+    An entry is its flags, its ID as two differences from `first_id`, its contents, and the number of these
+    elements. With SAME_FIELDS, the contents are only values for the node's `width` common fields. Otherwise
+    they are a count and the pairs of field and value.
+    """
     live, deleted, width = (_number(element) for element in elements[:3])
     position = 4 + width
     fields = elements[3 : position - 1]
@@ -305,6 +324,7 @@ def _number(element: bytes) -> int:
 
 
 def _key_and_listpack(source: RdbSource) -> tuple[int, bytes]:
+    """Read one node: its first ID and its listpack."""
     key = source.string()
     if len(key) != ID_BYTES:
         raise RdbError("a stream's node has no id for a key")
@@ -315,6 +335,7 @@ def _key_and_listpack(source: RdbSource) -> tuple[int, bytes]:
 
 
 def _two_lengths(source: RdbSource) -> int:
+    """Read an ID that is stored as its milliseconds and its sequence number."""
     return make_id(source.length(), source.length())
 
 
@@ -342,6 +363,7 @@ def _ids(count: int, source: RdbSource) -> list[int]:
 
 
 def _pending_entries(count: int, source: RdbSource) -> Unassigned:
+    """Read `count` pending entries of a group: the ID, the delivery time and the delivery count of each."""
     entries = {}
     for _ in range(count):
         raw_id, delivered_ms = _ID_AND_TIME.unpack(source.take(_ID_AND_TIME.size))

@@ -45,10 +45,13 @@ class ValueReader:
             raise RdbError(f"it is of an unknown object type {kind % rdb.VALKEY_OFFSET}")
         self._kind = kind
         self._remaining = -1
+        """The number of elements that are yet to be read, or -1 before the count has been read."""
         self._earliest: int | None = None
         """The earliest field expiry of a hash, once it has been read."""
         self._items: list[bytes] = []
+        """The strings of all elements that have been read."""
         self._reader: _Reader | None = StreamReader(kind) if kind in _STREAMS else None
+        """The reader that does all the work for a stream, an array or a module's value."""
         if kind == rdb.ARRAY:
             from shoal.node.persistence.rdb_arrays import ArrayReader
 
@@ -108,6 +111,7 @@ def load_type(name: str) -> None:
 
 
 def _module_reader(source: RdbSource) -> SavedReader[ModuleValue]:
+    """Read a module value's id, and return the reader for its type. Raises UnknownModuleError."""
     name, version = decode_id(source.length())
     if name not in VALUE_CLASSES:
         load_type(name)
@@ -142,6 +146,7 @@ def _member_and_score(source: RdbSource, items: list[bytes]) -> None:
 
 
 def _member_and_text_score(source: RdbSource, items: list[bytes]) -> None:
+    """Append a member and its score, which early RDB versions store as text after a length byte."""
     member = source.string()
     size = source.byte()
     items += (member, _NOT_FINITE[size] if size in _NOT_FINITE else source.take(size))
@@ -152,6 +157,7 @@ def _ziplist_node(source: RdbSource, items: list[bytes]) -> None:
 
 
 def _listpack_node(source: RdbSource, items: list[bytes]) -> None:
+    """Append the elements of one quicklist node, which is a single large element or a listpack."""
     container = source.length()
     if container == rdb.PLAIN_NODE:
         element = source.string()
@@ -179,6 +185,7 @@ def _set(items: list[bytes]) -> SetValue:
 
 
 def _hash(items: list[bytes]) -> HashValue:
+    """Build from alternating fields and values."""
     if len(items) % 2:
         raise RdbError("a hash's last field has no value")
     value = hash_of(items)
@@ -228,12 +235,14 @@ def _expiring_hash(triples: Expiring) -> HashValue:
 
 
 def _expiry_field_and_value(source: RdbSource, items: list[bytes]) -> None:
+    """Read Redis's encoding of a field. `_relative_expiries` decodes the expiry."""
     items += (b"%d" % source.length(), source.string(), source.string())
 
 
 def _field_value_and_expiry(source: RdbSource, items: list[bytes]) -> None:
     """Read Valkey's encoding, where -1 means no expiry."""
-    field, content = source.string(), source.string()
+    field = source.string()
+    content = source.string()
     at_ms = int.from_bytes(source.take(8), "little", signed=True)
     items += (field, content, b"%d" % (0 if at_ms == _NO_EXPIRY else at_ms))
 
@@ -258,6 +267,7 @@ def _sorted_set_in_text(items: list[bytes]) -> SortedSet:
 
 
 def _scored(members: list[bytes], scores: Sequence[float]) -> SortedSet:
+    """Build a sorted set from parallel lists. Raises RdbError for a missing score or a duplicate member."""
     if len(members) != len(scores):
         raise RdbError("a sorted set's last member has no score")
     value = SortedSet.restored(members, scores)
@@ -281,6 +291,7 @@ _ELEMENTS: dict[int, Callable[[RdbSource, list[bytes]], None]] = {
     rdb.LIST_QUICKLIST: _ziplist_node,
     rdb.LIST_QUICKLIST_2: _listpack_node,
 }
+"""For each object type that has a count: a function that reads one element, and appends its strings."""
 _BUILDERS: dict[int, Callable[[list[bytes]], Value]] = {
     rdb.LIST: _list,
     rdb.SET: _set,
@@ -290,6 +301,7 @@ _BUILDERS: dict[int, Callable[[list[bytes]], Value]] = {
     rdb.LIST_QUICKLIST: _list,
     rdb.LIST_QUICKLIST_2: _list,
 }
+"""For each object type: a function that builds the value from those strings."""
 _BLOBS: dict[int, tuple[str, Callable[[bytes], list[bytes]], Callable[[list[bytes]], Value]]] = {
     rdb.HASH_ZIPMAP: ("Zipmap", zipmap, _hash),
     rdb.LIST_ZIPLIST: ("List ziplist", ziplist, _list),

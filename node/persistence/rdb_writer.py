@@ -62,12 +62,16 @@ class RdbWriter:
         string = encode_compressed if compress else encode_string
         self._dialect = Dialect(string, for_valkey, pads_listpacks)
         self._after_keys: list[bytes] = []
+        """The encoded module data that `end` writes after all keys."""
         self._checksum = 0
         self._parts: list[bytes] = []
         self._deferred: list[bytes] | None = None
         """Entries that must follow the key that is being written in pieces."""
         self._database = -1
-        self._ready_bytes = self._deferred_bytes = 0
+        self._ready_bytes = 0
+        """The memory of the whole keys in `_parts`."""
+        self._deferred_bytes = 0
+        """The same for `_deferred`."""
 
     @property
     def held_bytes(self) -> int:
@@ -88,7 +92,8 @@ class RdbWriter:
 
     def module_data(self, data: ModuleData) -> None:
         """Write a plug-in's data that belongs to no key."""
-        when, parts = (AFTER_KEYS, self._after_keys) if data.follows_keys else (BEFORE_KEYS, self._parts)
+        when = AFTER_KEYS if data.follows_keys else BEFORE_KEYS
+        parts = self._after_keys if data.follows_keys else self._parts
         encoded = encode_saved(data, self._dialect.string, first=(when,))
         if data.is_optional:
             parts += (_AUX, encode_string(rdb.OPTIONAL_DATA), encode_string(b"".join(encoded)))
@@ -96,7 +101,10 @@ class RdbWriter:
             parts += (_MODULE_AUX, *encoded)
 
     def own_data(self, database: int, data: ModuleData) -> None:
-        """Write that of one database. Redis must skip it, or it would index database 0."""
+        """Write a plug-in's data that belongs to one database, and to no key.
+
+        It goes into an auxiliary field. Redis must skip it, or it would index database 0.
+        """
         when = AFTER_KEYS if data.follows_keys else BEFORE_KEYS
         encoded = b"".join(encode_own(data, self._dialect.string, database, when))
         self._parts += (_AUX, encode_string(rdb.OPTIONAL_DATA), encode_string(encoded))
@@ -108,7 +116,10 @@ class RdbWriter:
         return max(len(entries), strings.size)
 
     def add_from(self, database: int, cursor: KeyCursor, budget: int, max_bytes: int) -> tuple[int, int]:
-        """See `BatchSink`."""
+        """Write some of the cursor's next keys with compiled code. Returns their number and their size.
+
+        It stops at the budget, and before an object with more than `max_bytes` of memory.
+        """
         if not IS_COMPILED:
             return 0, 0
         entries, keys, size = encode_next(cursor, self._dialect, budget, max_bytes)
@@ -151,6 +162,7 @@ class RdbWriter:
         return self._write_pieces(head, parts, codec.parts_per_piece)
 
     def _write_pieces(self, head: Callable[[], bytes], parts: Iterator[bytes], at_once: int) -> Iterator[int]:
+        """Write the head, then `at_once` parts per step, and finally the keys that were added meanwhile."""
         assert self._deferred is None, "one key at a time is written in pieces"
         self._parts.append(head())
         self._deferred = []
@@ -160,9 +172,11 @@ class RdbWriter:
             yield len(self._parts[-1]) or _PAUSE_BYTES
         self._parts += self._deferred
         self._deferred = None
-        self._ready_bytes, self._deferred_bytes = self.held_bytes, 0
+        self._ready_bytes = self.held_bytes
+        self._deferred_bytes = 0
 
     def _keep(self, entries: bytes) -> None:
+        """Buffer whole entries. They are deferred while another key is being written in pieces."""
         if self._deferred is None:
             self._parts.append(entries)
             self._ready_bytes += len(entries) + PART_BYTES
@@ -184,6 +198,7 @@ class RdbWriter:
         return self._select(database) + head
 
     def _select(self, database: int) -> bytes:
+        """Return the opcode that selects `database`, or nothing if it is selected already."""
         if database == self._database:
             return b""
         self._database = database
@@ -192,21 +207,23 @@ class RdbWriter:
     def end(self) -> None:
         """Write the EOF opcode and the checksum."""
         self._parts += (*self._after_keys, _END)
-        covered = self.take()
+        covered = self.take()  # this completes the checksum
         self._parts = [covered, self._checksum.to_bytes(8, "little")]
         self._with_checksum = False
 
     def take(self) -> bytes:
         """Return and clear the buffered output."""
         data = b"".join(self._parts)
-        self._parts, self._ready_bytes = [], 0
+        self._parts = []
+        self._ready_bytes = 0
         if self._with_checksum:
             self._checksum = crc64(data, self._checksum)
         return data
 
     def clear(self) -> None:
         """Drop all output that was not taken. The writer is of no use afterwards."""
-        self._parts, self._deferred = [], None
+        self._parts = []
+        self._deferred = None
         self._ready_bytes = self._deferred_bytes = 0
 
 
@@ -256,6 +273,7 @@ _dialect = lru_cache(8)(Dialect)
 
 
 def _encode_whole(value: Value, dialect: Dialect) -> tuple[bytes, bytes]:
+    """Return a value's type byte and encoding, by the fastest way that its type has."""
     if type(value) is bytes:
         return _STRING, dialect.string(value)
     if IS_COMPILED and (encoded := encode_small(value, dialect)) is not None:
@@ -265,16 +283,12 @@ def _encode_whole(value: Value, dialect: Dialect) -> tuple[bytes, bytes]:
 
 
 _TYPE_BYTES = [bytes((kind,)) for kind in range(256)]
-_STRING, _MODULE_AUX = _TYPE_BYTES[rdb.STRING], _TYPE_BYTES[rdb.MODULE_AUX]
-_AUX, _FUNCTION, _EXPIRY, _IDLE, _FREQUENCY, _SELECT, _END = (
-    bytes((opcode,))
-    for opcode in (
-        rdb.AUX,
-        rdb.FUNCTION2,
-        rdb.EXPIRY_MS,
-        rdb.IDLE,
-        rdb.FREQUENCY,
-        rdb.SELECT_DATABASE,
-        rdb.END,
-    )
-)
+_STRING = _TYPE_BYTES[rdb.STRING]
+_MODULE_AUX = _TYPE_BYTES[rdb.MODULE_AUX]
+_AUX = _TYPE_BYTES[rdb.AUX]
+_FUNCTION = _TYPE_BYTES[rdb.FUNCTION2]
+_EXPIRY = _TYPE_BYTES[rdb.EXPIRY_MS]
+_IDLE = _TYPE_BYTES[rdb.IDLE]
+_FREQUENCY = _TYPE_BYTES[rdb.FREQUENCY]
+_SELECT = _TYPE_BYTES[rdb.SELECT_DATABASE]
+_END = _TYPE_BYTES[rdb.END]

@@ -21,7 +21,8 @@ from shoal.node.resp.replies import CommandError
 
 RESTORE_KEYS = b"RESTORE-KEYS"
 SYNTAX_ERROR = "ERR syntax error"
-_REPLACE, _KEEP = b"REPLACE", b"KEEP"
+_REPLACE = b"REPLACE"
+_KEEP = b"KEEP"
 _STRING_MARK = b"s"
 """Neither an RDB object type nor the first byte of a RESP header."""
 _TRAILING_ARGUMENTS = 2
@@ -67,7 +68,9 @@ def unpack(arguments: Sequence[bytes], decoded: Mapping[bytes, Value] = {}) -> R
         raise CommandError(SYNTAX_ERROR)
     if checksum != _checksum(covered):
         raise CommandError(WRONG_CHECKSUM)
-    names, ttls, bodies = covered[:-1:3], covered[1::3], covered[2::3]
+    names = covered[:-1:3]
+    ttls = covered[1::3]
+    bodies = covered[2::3]
     values = {
         name: body[1:] if body[:1] == _STRING_MARK else decoded[name] if name in decoded else read_value(body)
         for name, body in zip(names, bodies, strict=True)

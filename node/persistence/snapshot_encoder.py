@@ -25,6 +25,11 @@ class SnapshotEncoder:
         with_functions: bool = True,
         end_mark: bytes = b"",
     ) -> None:
+        """Write the functions and the data of modules now, and register with the keyspace for the keys.
+
+        With `slots`, only the keys of those slots are written, and no module data. `end_mark` follows the
+        last byte.
+        """
         self._writer = writer
         self._end_mark = end_mark
         if with_functions:

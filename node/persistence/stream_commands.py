@@ -45,6 +45,7 @@ def stream_commands(key: bytes, stream: Stream) -> Iterator[Command]:
 
 
 def _groups(key: bytes, stream: Stream) -> Iterator[Command]:
+    """Yield the commands that create the stream with its consumer groups, but without entries."""
     groups = stream.groups
     if sum(1 + len(group.pending) + len(group.consumers) for group in groups.values()) <= MAX_RESTORED_ITEMS:
         yield _restore_empty(key, stream, groups)
@@ -99,11 +100,15 @@ def _released_entries(key: bytes, name: bytes, group: ConsumerGroup) -> Iterator
 
 
 def _add_placeholders(key: bytes, ascending_ids: Iterable[bytes]) -> list[Command]:
+    """Return the commands that add dummy entries with these IDs, so that they can be claimed."""
     return [(b"XADD", key, entry_id, b"", b"") for entry_id in ascending_ids]
 
 
 def _remove_placeholders(key: bytes) -> list[Command]:
-    """Unlike XDEL, XTRIM records no deleted ID, so the stream can start again at 0-0."""
+    """Return the commands that empty the stream and reset its last ID.
+
+    Unlike XDEL, XTRIM records no deleted ID, so the stream can start again at 0-0.
+    """
     return [(b"XTRIM", key, b"MAXLEN", b"0"), (b"XSETID", key, b"0-0")]
 
 
@@ -119,6 +124,7 @@ def _consumers(key: bytes, name: bytes, group: ConsumerGroup) -> Iterator[Comman
 
 
 def _producers(key: bytes, stream: Stream) -> Iterator[Command]:
+    """Yield the commands that restore the message IDs which the stream tracks for idempotent producers."""
     producers = stream.producers
     if producers is None or not producers.tracked:
         return

@@ -46,6 +46,7 @@ class Loss(NamedTuple):
 
     writes: int = 0
     size: int = 0
+    """The number of write commands."""
     """In bytes of the replication stream."""
     is_partial: bool = False
     """Whether more writes are missing, which could not be measured."""
@@ -55,6 +56,7 @@ class Loss(NamedTuple):
 
 POSSIBLE = Loss(is_certain=False)
 UNMEASURED = Loss()
+"""Writes are certainly missing, but their amount is unknown."""
 
 ListWrites: TypeAlias = Callable[[str, int, int], list[int] | None]
 """Returns the end offsets of the writes between two offsets of a replication ID, if the backlog has them."""
@@ -80,13 +82,14 @@ def is_behind(ours: Sequence[Segment], theirs: Sequence[Segment], their_writes: 
     index, their_part = fork
     our_part = ours[index]
     if any(segment.has_writes for segment in theirs[theirs.index(their_part) + 1 :]):
-        return True
+        return True  # they have written under a later ID
     if any(segment.has_writes for segment in ours[index + 1 :]):
         return False
     if UNCOUNTED in (our_part.tail, their_part.tail):
         return True  # such a segment ends before a replica syncs, so the replica has all of it
     if their_part.end < our_part.written:
         return False
+    # Our tail lies after our `end`. They are ahead if they have more writes there than it counts.
     known_ends = {their_part.written}
     if their_writes.replid == their_part.replid and their_writes.ends:
         known_ends = set(their_writes.ends)
@@ -96,7 +99,11 @@ def is_behind(ours: Sequence[Segment], theirs: Sequence[Segment], their_writes: 
 def compare(
     ours: Sequence[Segment], theirs: Segment, last_writes: LastWrites, list_writes: ListWrites
 ) -> Loss | None:
-    """Return what they lack. `ours` begins with the segment of the fork, and `theirs` is their part."""
+    """Return the writes that they lack, or None if there are none.
+
+    `ours` begins with the segment of the fork, and `theirs` is their part of it. `last_writes` are theirs.
+    They lack all of our later segments.
+    """
     if ours[0].tail:
         first = _compare_tail(ours[0], theirs, last_writes)
     else:
@@ -113,7 +120,10 @@ def compare(
 
 
 def _compare_offsets(ours: Segment, theirs: Segment, list_writes: ListWrites) -> Loss | None:
-    """Compare a shared segment in which we know the offset of our last write."""
+    """Return what they lack of a shared segment in which we know the offset of our last write, or None.
+
+    Their tail, if they have one, is the first of our writes after their `end`.
+    """
     if ours.written <= theirs.end:
         return None
     ends = list_writes(ours.replid, theirs.end, ours.written)
@@ -126,13 +136,17 @@ def _compare_offsets(ours: Segment, theirs: Segment, list_writes: ListWrites) ->
 
 
 def _compare_tail(ours: Segment, theirs: Segment, last_writes: LastWrites) -> Loss | None:
-    """Compare a shared segment that ends in writes of which we know only the number."""
+    """Return what they lack of a shared segment in which we have a tail, or None.
+
+    We know only the number of our writes after `ours.end`. So this counts their writes after that offset.
+    """
     if UNCOUNTED in (ours.tail, theirs.tail):
         return POSSIBLE
     if theirs.written <= ours.end and ours.written <= theirs.end:  # the tails begin with the same write
         return Loss(ours.tail - theirs.tail) if ours.tail > theirs.tail else None
     if theirs.end < ours.end:
         return POSSIBLE if theirs.tail else Loss(ours.tail, ours.written - theirs.end, is_partial=True)
+    # They have a write after our `end`. Unless `last_writes` lists them, we can only be sure of that one.
     is_listed = last_writes.replid == ours.replid
     shared = theirs.tail + (sum(end > ours.end for end in last_writes.ends) if is_listed else 1)
     if shared >= ours.tail:
@@ -157,12 +171,13 @@ def _measure(previous: Segment, segment: Segment, list_writes: ListWrites) -> Lo
 
 
 def format_segments(segments: Sequence[Segment]) -> bytes:
+    """Encode an ancestry as `replid:end:written:tail[:marker]`, with commas between the segments."""
     rows = ((each.replid, each.end, each.written, each.tail, *each.marker) for each in segments)
     return ",".join(":".join(map(str, row)) for row in rows).encode()
 
 
 def parse_segments(text: bytes) -> list[Segment]:
-    """Invalid text counts as no ancestry."""
+    """The reverse of `format_segments`. Invalid text counts as no ancestry."""
     segments = []
     try:
         for row in text.decode("ascii").split(","):
@@ -177,13 +192,13 @@ def parse_segments(text: bytes) -> list[Segment]:
 
 
 def format_last_writes(writes: LastWrites) -> bytes:
-    """The offsets are written as differences, which are short."""
+    """Encode the ID and the offsets with colons. The offsets are written as differences, which are short."""
     steps = (after - before for before, after in pairwise((0, writes.since, *writes.ends)))
     return ":".join([writes.replid, *map(str, steps)]).encode()
 
 
 def parse_last_writes(text: bytes) -> LastWrites:
-    """Invalid text counts as none."""
+    """The reverse of `format_last_writes`. Invalid text counts as no writes."""
     try:
         replid, *steps = text.decode("ascii").split(":")
         since, *ends = accumulate(map(int, steps))

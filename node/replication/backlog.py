@@ -43,6 +43,7 @@ class Backlog:
         return max(first, self._starts[0])
 
     def append(self, data: bytes) -> None:
+        """Add the next bytes of the stream. A full block starts a new one, and frees those not needed."""
         self._last += data
         self.end_offset += len(data)
         if len(self._last) >= BLOCK_BYTES:

@@ -77,7 +77,10 @@ class History:
         return shared and self.backlog is not None and self.backlog.holds(offset)
 
     def restart(self, replid: str, min_offset: int = 0) -> None:
-        """Start a history that no replica shares. Writes that were not counted invalidate old offsets."""
+        """Start a history that no replica shares, under a new ID and without a backlog.
+
+        Writes that were not counted invalidate old offsets.
+        """
         self.replid = replid
         self.offset = max(self.offset, min_offset)
         self.second_replid = NO_REPLID

@@ -80,8 +80,11 @@ class Introduction:
     cluster_databases: int = 1
     has_whole_databases: bool = False
     term: str = ""
+    """In durable mode, the only term in which the replica may follow."""
     ancestry: bytes = b""
+    """The encoded ancestry of the replica's data (see ancestry.py)."""
     stamp: bytes = b""
+    """The last stamp of that data (see timeline.py)."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -150,9 +153,11 @@ class PsyncClient:
         self.state = LinkState.HANDSHAKE
         self._introduction = introduction
         self._buffer = b""
+        """The start of an incomplete line."""
         self._expected = _handshake_commands(introduction)
         """The commands that still await a reply."""
         self._framing: SnapshotFraming | None = None
+        """Set while a snapshot is arriving."""
 
     def open(self) -> bytes:
         """Return the bytes to send once connected."""
@@ -174,13 +179,15 @@ class PsyncClient:
                 if len(line) > MAX_LINE_BYTES:
                     events.append(Failed("the primary's answer is endless"))
                 break
-            self._buffer, data = b"", rest
+            self._buffer = b""
+            data = rest
             self._handle_line(line.rstrip(b"\r"), events)
             if events and isinstance(events[-1], Failed):
                 break
         return events
 
     def _feed_snapshot(self, framing: SnapshotFraming, data: bytes, events: list[LinkEvent]) -> bytes:
+        """Append the events for the next bytes of the snapshot. Returns the input that follows its end."""
         part = framing.feed(data)
         if part:
             events.append(SnapshotPart(part))
@@ -192,6 +199,7 @@ class PsyncClient:
         return framing.surplus
 
     def _handle_line(self, line: bytes, events: list[LinkEvent]) -> None:
+        """Handle a reply in the handshake, the reply to PSYNC, or the header of the snapshot."""
         if not line:
             return  # a keep-alive while the primary prepares the snapshot
         if self._expected:
@@ -205,6 +213,7 @@ class PsyncClient:
                 events.append(Failed(f"the snapshot does not begin: {error}"))
 
     def _handle_reply(self, argv: tuple[bytes, ...], line: bytes, events: list[LinkEvent]) -> None:
+        """Handle the reply to the handshake command `argv`. After the last one, send PSYNC."""
         if line.startswith(b"-") and not _is_harmless_error(argv, line):
             is_auth = argv[0] == b"AUTH"
             refusal = "Unable to AUTH to MASTER" if is_auth else f"{argv[0].decode()} was refused"
@@ -216,6 +225,7 @@ class PsyncClient:
             events.append(SendBytes(encode_command(psync)))
 
     def _handle_psync_reply(self, line: bytes, events: list[LinkEvent]) -> None:
+        """Handle `+FULLRESYNC replid offset` or `+CONTINUE [replid [fork]]`. Any other line is a refusal."""
         fields = line.split()
         if fields[0] == b"+FULLRESYNC" and len(fields) == 3 and len(fields[1]) == 40 and fields[2].isdigit():
             self.state = LinkState.SYNC
@@ -230,6 +240,7 @@ class PsyncClient:
 
 
 def _handshake_commands(introduction: Introduction) -> list[tuple[bytes, ...]]:
+    """Return the commands that precede PSYNC: PING, the login, and REPLCONFs that describe this replica."""
     commands: list[tuple[bytes, ...]] = [(b"PING",), *introduction.login]
     commands.append((b"REPLCONF", b"listening-port", b"%d" % introduction.listening_port))
     if introduction.announced_ip:
@@ -241,7 +252,8 @@ def _handshake_commands(introduction: Introduction) -> list[tuple[bytes, ...]]:
     if introduction.version:
         commands.append((b"REPLCONF", b"version", introduction.version.encode()))
     if introduction.primary_id:
-        expected, node_id = EXPECTS_PRIMARY + introduction.primary_id.encode(), introduction.node_id.encode()
+        expected = EXPECTS_PRIMARY + introduction.primary_id.encode()
+        node_id = introduction.node_id.encode()
         shard = EXPECTS_SHARD + introduction.shard_id.encode()
         commands.append((b"REPLCONF", b"capa", expected, b"capa", shard, b"set-cluster-node-id", node_id))
         if introduction.cluster_databases > 1:
@@ -259,7 +271,10 @@ def _handshake_commands(introduction: Introduction) -> list[tuple[bytes, ...]]:
 
 
 def _is_harmless_error(argv: tuple[bytes, ...], line: bytes) -> bool:
-    """An old primary may not know a REPLCONF option, and PING may fail before AUTH."""
+    """Whether the handshake can go on after this error reply to `argv`.
+
+    An old primary may not know a REPLCONF option, and PING may fail before AUTH.
+    """
     if argv[0] == b"REPLCONF":
         return not line.startswith((b"-NOAUTH", b"-NOPERM"))
     needs_login = line.startswith((b"-NOAUTH", b"-NOPERM")) or KnownError.OLD_NOAUTH.matches(line)

@@ -24,7 +24,9 @@ class SnapshotFraming:
         self.uses_mark = line.startswith(_EOF_PREFIX)
         self._mark = line.removeprefix(_EOF_PREFIX)
         self._missing = 0
+        """If the header has a size: the bytes that are yet to come."""
         self._tail = b""
+        """If it has a mark: the input that is held back."""
         self.finished = False
         self.surplus = b""
         """The input that followed the snapshot."""
@@ -41,6 +43,7 @@ class SnapshotFraming:
         return self._feed_to_mark(data) if self.uses_mark else self._feed_to_size(data)
 
     def _feed_to_size(self, data: bytes) -> bytes:
+        """Return the start of `data`, up to the announced size."""
         wanted = data[: self._missing]
         self._missing -= len(wanted)
         if not self._missing:
@@ -49,7 +52,7 @@ class SnapshotFraming:
         return wanted
 
     def _feed_to_mark(self, data: bytes) -> bytes:
-        """Hold back the last bytes, which may be the start of the mark."""
+        """Return the input before the end mark. The last bytes are held back, as they may be its start."""
         data = self._tail + data
         place = data.find(self._mark)
         if place >= 0:

@@ -37,7 +37,8 @@ def render(operations: Operations) -> bytes:
 
 def render_each(operations: Operations) -> bytes:
     """Like `render`, but for independent writes: without MULTI and EXEC."""
-    parts, current = [], operations[0][0]
+    parts = []
+    current = operations[0][0]
     for database, write in operations:
         if database != current:
             current = database
@@ -69,10 +70,10 @@ def _select(database: int) -> bytes:
 
 def command_size(argv: Sequence[bytes]) -> int:
     """Return `len(encode_command(argv))` without encoding."""
-    size = len(str(len(argv))) + 3
+    size = len(str(len(argv))) + 3  # `*` and CRLF
     for argument in argv:
         length = len(argument)
-        size += length + (6 if length < 10 else 5 + len(str(length)))
+        size += length + (6 if length < 10 else 5 + len(str(length)))  # `$`, the digits and two CRLFs
     return size
 
 

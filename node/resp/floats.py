@@ -22,7 +22,7 @@ def format_float(number: float) -> bytes:
     text = repr(number)
     if 0.001 <= abs(number) < 10_000.0 or not math.isfinite(number):
         return text.encode()
-    if "e" not in text and "." in text[-7:]:
+    if "e" not in text and "." in text[-7:]:  # at most six decimals, which Redis prints plainly too
         return text.encode()
     mantissa, _, exponent = text.partition("e")
     before, _, after = mantissa.partition(".")

@@ -38,6 +38,7 @@ def split_words(line: bytes) -> list[bytes]:
 
 
 def _next_word(line: bytes, position: int) -> tuple[bytes, int]:
+    """Return the word that starts at this position, and where it ends. A quoted part must end the word."""
     word = bytearray()
     while position < len(line) and line[position] not in _SPACE:
         byte = line[position]
@@ -56,6 +57,7 @@ def _next_word(line: bytes, position: int) -> tuple[bytes, int]:
 
 
 def _double_quoted(line: bytes, position: int, word: bytearray) -> int:
+    """Append the unescaped text after an opening quote to `word`. Returns the position after its end."""
     while position < len(line):
         byte = line[position]
         if byte == ord('"'):
@@ -75,6 +77,7 @@ def _double_quoted(line: bytes, position: int, word: bytearray) -> int:
 
 
 def _single_quoted(line: bytes, position: int, word: bytearray) -> int:
+    """Like `_double_quoted`, but only a single quote can be escaped."""
     while position < len(line):
         if line.startswith(b"\\'", position):
             word.append(ord("'"))

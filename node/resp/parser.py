@@ -56,6 +56,7 @@ _SHORT_COUNTS = {header: count for count, header in enumerate(_ARRAY_HEADERS)}
 
 _MAX_COUNT_LENGTH = 7
 _PLUS, _EQUALS, _PARENTHESIS, _TILDE, _GREATER, _PERCENT, _BAR = b"+=(~>%|"
+"""The type bytes of the RESP values that hiredis returns as bytes or lists. See `_may_hold_lookalikes`."""
 
 _find_odd_header = re.compile(rb"\*(?:0|[0-9]{6})").search
 """Finds headers that must not reach hiredis.
@@ -74,7 +75,11 @@ class QueryBufferExceeded(ProtocolError):  # noqa: N818
 
 
 class CommandParser:
-    """One client's incoming bytes. `feed` returns the commands completed by them, in order."""
+    """One client's incoming bytes. `feed` returns the commands completed by them, in order.
+
+    The compiled loop parses most reads itself. It leaves the start of an incomplete command here with
+    `set_aside`, and fetches it with `take_back`. Any `feed` in between parses that start as usual.
+    """
 
     __slots__ = ("_incremental", "at_boundary", "awaited", "awaits_login", "error", "has_more")
 
@@ -85,10 +90,11 @@ class CommandParser:
         self.has_more = False
         """Whether `feed` stopped early, so that feeding b"" may give more."""
         self.at_boundary = True
+        """Whether the next read begins a command, and may use the fast parsers."""
         self.awaits_login = False
         """Whether only `restricted` keeps it from being at a boundary."""
         self.awaited = 0
-        """While a start is set aside, the least that is missing of it. Otherwise 0."""
+        """While the start of a command is set aside, the least number of bytes that it lacks. Otherwise 0."""
 
     @property
     def buffered(self) -> int:
@@ -125,11 +131,16 @@ class CommandParser:
 
     def set_aside(self, start: bytearray, awaited: int) -> None:
         """Keep the start of a command unparsed. The compiled loop takes it back when more arrives."""
-        self._incremental.buffer, self.awaited, self.at_boundary = start, awaited, False
+        self._incremental.buffer = start
+        self.awaited = awaited
+        self.at_boundary = False
 
     def take_back(self) -> bytearray:
-        start, self._incremental.buffer = self._incremental.buffer, bytearray()
-        self.awaited, self.at_boundary = 0, True
+        """Remove and return the bytes that `set_aside` has kept."""
+        start = self._incremental.buffer
+        self._incremental.buffer = bytearray()
+        self.awaited = 0
+        self.at_boundary = True
         return start
 
     def feed(self, data: bytes) -> list[Arguments]:
@@ -140,6 +151,7 @@ class CommandParser:
         """
         commands: list[Arguments] = []
         self.awaited = 0
+        # First complete an unfinished command, then parse whole ones quickly, then keep what is left.
         if not self.at_boundary and self.error is None:
             data = self._feed_incrementally(data, commands, only_one=True)
         if self.at_boundary and data and data[0] == _ARRAY and len(data) <= self._incremental.max_bulk_bytes:
@@ -195,10 +207,12 @@ class FastParser:
         if _find_odd_header(data):
             return _parse_lines(data)
         commands: list[Arguments] = []
-        whole, rest = data, b""
+        whole = data
+        rest = b""
         if not data.endswith(b"\r\n"):
             last = data.rfind(b"\r\n*") + 2
-            whole, rest = data[:last], data[last:]
+            whole = data[:last]
+            rest = data[last:]
         if self._take(whole, commands) and not _may_hold_lookalikes(whole):
             return commands, rest
         encoded = encode_commands(commands)
@@ -206,10 +220,12 @@ class FastParser:
 
     def _take(self, data: bytes, commands: list[Arguments]) -> bool:
         """Append hiredis's results while they look like commands. Returns whether it consumed all data."""
-        reader, is_done = self._reader, False
+        reader = self._reader
+        is_done = False
         try:
             reader.feed(data)
-            gets, has_data = reader.gets, reader.has_data
+            gets = reader.gets
+            has_data = reader.has_data
             while not is_done and (command := gets()):  # False if the data ends early
                 b"".join(command)  # raises TypeError unless this is an array of byte strings
                 commands.append(command)
@@ -256,7 +272,9 @@ def _parse_lines(data: bytes) -> tuple[list[Arguments], bytes]:
     """Return the leading commands whose arguments contain no CRLF, and the remainder."""
     parts = data.split(b"\r\n")
     commands: list[Arguments] = []
-    at, end, short = 0, len(parts) - 1, _SHORT_ARGUMENT_BYTES
+    at = 0
+    end = len(parts) - 1
+    short = _SHORT_ARGUMENT_BYTES
     while at < end:
         count = _SHORT_COUNTS.get(parts[at]) or _argument_count(parts[at])
         stop = at + 1 + 2 * count
@@ -314,7 +332,10 @@ class IncrementalParser:
 
     def __init__(self) -> None:
         self.buffer = bytearray()
-        self.restricted = self.stopped_early = False
+        self.restricted = False
+        """Whether the limits for unauthenticated clients apply."""
+        self.stopped_early = False
+        """Whether the last `feed` has returned with input left that it could parse."""
         self.max_bulk_bytes = limits.MAX_BULK_BYTES
         self.max_query_bytes = limits.MAX_QUERY_BUFFER_BYTES
         self.missing = 0
@@ -339,7 +360,9 @@ class IncrementalParser:
         """Append the commands that `data` completes, or `only_one`. A ProtocolError is final."""
         self.buffer += data
         self.stopped_early = False
-        position, begun, in_bulk = 0, 0, not self.restricted
+        position = 0
+        begun = 0
+        in_bulk = not self.restricted  # until hiredis makes no more progress with the arguments
         try:
             while position < len(self.buffer) or self._bulk_size >= 0:
                 if self.missing == 0:
@@ -397,6 +420,10 @@ class IncrementalParser:
         return len(encoded)
 
     def _next_argument(self, position: int, commands: list[Arguments]) -> int:
+        """Parse one bulk string, and append the command if that completes it.
+
+        Returns the next position, or -1 if data is missing. That position is 0 if the buffer was shortened.
+        """
         start = position
         if self._bulk_size < 0:
             line, position = self._header(position, "too big bulk count string")
@@ -420,6 +447,7 @@ class IncrementalParser:
         return end + 2
 
     def _checked_bulk_size(self, kind: int, line: bytes) -> int:
+        """Return the size in a bulk string's header, or raise ProtocolError. `kind` is its first byte."""
         if kind != _BULK:
             raise ProtocolError(f"expected '$', got '{chr(kind)}'")
         size = _parse_length(line)
@@ -449,6 +477,7 @@ class IncrementalParser:
         return bytes(self.buffer[position + 1 : end]), end + 2
 
     def _inline(self, position: int, commands: list[Arguments]) -> int:
+        """Parse an inline command, unless it is blank. Returns the next position, or -1 without a line."""
         end = self.buffer.find(b"\n", position, position + limits.MAX_INLINE_BYTES + 1)
         if end < 0:
             if len(self.buffer) - position > limits.MAX_INLINE_BYTES:
@@ -482,6 +511,7 @@ def _take_strings(data: bytes, limit: int) -> list[bytes]:
 def _parse_length(text: bytes) -> int | None:
     """A length as C's string2ll reads it: 64 bits, digits with an optional minus sign, nothing else."""
     digits = text[1:] if text.startswith(b"-") else text
+    # 48 is the digit 0, which must stand alone.
     if not digits or len(digits) > 19 or not digits.isdigit() or (digits[0] == 48 and len(text) > 1):
         return None
     number = int(text)

@@ -58,7 +58,10 @@ class Encodable:
 
     @classmethod
     def of_parts(cls, parts: Sequence[bytes]) -> Encodable:
-        """They are in the client's protocol already. As a command's whole reply, they are sent unjoined."""
+        """Return a reply of parts that are already encoded in the client's protocol.
+
+        As a command's whole reply, they are sent without being joined.
+        """
         reply = object.__new__(cls)
         reply.encode = lambda protocol: b"".join(parts)
         reply.parts = parts
@@ -88,7 +91,7 @@ class CommandError(Exception):
     """
 
     is_from_script = False
-    """Scripts can invent error codes."""
+    """Whether a script has made it. Scripts can invent error codes."""
     command = ""
     """The declared name of the command whose handler has raised it."""
 
@@ -96,6 +99,7 @@ class CommandError(Exception):
         self.is_conflict = is_conflict
         self.text = text if isinstance(text, bytes) else text.encode()
         self.counted = False
+        """Whether the error statistics already include it."""
         super().__init__(self.text.decode("utf-8", "replace"))
 
     @property

@@ -54,7 +54,7 @@ def encode(reply: Reply, resp: int) -> bytes:
 
 
 encode_reply = encode
-"""Its name for plug-ins."""
+"""The name under which plug-ins get `encode`."""
 
 
 def allow_as_reply(kinds: Iterable[type[T]], to_reply: Callable[[T], Reply]) -> None:
@@ -90,7 +90,9 @@ BULK_HEADERS = tuple(b"$%d\r\n" % size for size in range(SHORT))
 _ARRAY_HEADERS = tuple(b"*%d\r\n" % size for size in range(SHORT))
 INTEGERS = tuple(b":%d\r\n" % number for number in range(SHORT))
 _CR, _LF = b"\r\n"
+"""As integers, which `in` finds faster than byte strings."""
 _FEW = 8
+"""A shorter array is encoded item by item, because testing it for a fast path would not pay."""
 _ONLY_BYTES: set[type] = {bytes}
 _ONLY_DOUBLES: set[type] = {float}
 
@@ -138,6 +140,7 @@ def _error(reply: CommandError) -> bytes:
 
 
 def _one_line(text: bytes) -> bytes:
+    """Remove line breaks at the end, and replace any others with spaces."""
     if _LF in text or _CR in text:
         return text.rstrip(b"\r\n").replace(b"\r", b" ").replace(b"\n", b" ")
     return text
@@ -151,6 +154,7 @@ def _nothing(reply: NoReply) -> bytes:
 
 
 def _array2(reply: Sequence[Reply]) -> bytes:
+    """Encode a RESP2 array. A short one is concatenated directly."""
     size = len(reply)
     if size < _FEW:
         data = _ARRAY_HEADERS[size]
@@ -161,7 +165,7 @@ def _array2(reply: Sequence[Reply]) -> bytes:
 
 
 def _tuple2(reply: tuple[Reply, ...]) -> bytes:
-    """Has a fast path for the most common tuple: a member and its score, from ZPOPMIN."""
+    """Encode a tuple as an array. The most common one, ZPOPMIN's member and score, has a fast path."""
     if len(reply) == 2 and type(member := reply[0]) is bytes and type(score := reply[1]) is float:
         text = format_float(score)
         return b"*2\r\n$%d\r\n%b\r\n$%d\r\n%b\r\n" % (len(member), member, len(text), text)
@@ -169,8 +173,9 @@ def _tuple2(reply: tuple[Reply, ...]) -> bytes:
 
 
 def _pair_list2(reply: PairList) -> bytes:
-    """Formats the scores first, so that `frame` can encode everything in bulk."""
-    keys, values = reply.keys, reply.values
+    """Encode pairs as one flat array. Scores are formatted first, so that `frame` can encode all in bulk."""
+    keys = reply.keys
+    values = reply.values
     if IS_COMPILED and len(keys) == len(values) > PART:
         return _pair_list_in_parts(reply, 2)
     if set(map(type, values)) != _ONLY_DOUBLES:
@@ -179,13 +184,17 @@ def _pair_list2(reply: PairList) -> bytes:
     for start in range(0, len(keys), PART):
         scores = cast(Sequence[float], values[start : start + PART])
         texts = [b""] * (2 * len(scores))
-        texts[::2], texts[1::2] = keys[start : start + PART], map(format_float, scores)
+        texts[::2] = keys[start : start + PART]
+        texts[1::2] = map(format_float, scores)
         parts.append(frame(texts))
     return b"".join(parts)
 
 
 def _pair_list_in_parts(reply: PairList, resp: int) -> bytes:
-    """The compiled writer takes no long reply at once, because other threads must run meanwhile."""
+    """Encode a long list of pairs in parts, each without its header, under one header for all.
+
+    The compiled writer takes no long reply at once, because other threads must run meanwhile.
+    """
     parts = [b"*%d\r\n" % (len(reply.keys) * (1 if resp == 3 else 2))]
     for start in range(0, len(reply.keys), PART):
         part = PairList(reply.keys[start : start + PART], reply.values[start : start + PART])
@@ -240,6 +249,7 @@ _RESP2: dict[type, Encoder] = {
 
 
 def _many3(mark: bytes, items: Sequence[Reply]) -> bytes:
+    """Encode a RESP3 array, set or push. `mark` is its type byte."""
     return b"%b%d\r\n" % (mark, len(items)) + _items(items, _RESP3)
 
 

@@ -24,12 +24,19 @@ GLOBALS = frozenset(b"KEYS ARGV redis server math tonumber tostring type error".
 FIELDS = frozenset(b"call pcall error_reply status_reply sha1hex ok err abs ceil floor max min".split())
 """Fields of `redis`, of replies and of `math`. Each function runs at most one command."""
 
-_HEADER_BYTES, _BYTES_BEFORE_CODE = 12, 12
-_GET_GLOBAL, _GET_TABLE, _JUMP = 5, 6, 22
+_HEADER_BYTES = 12
+"""A chunk's header. Its byte 8 is the size of a C `size_t`, which precedes each string as its length."""
+_BYTES_BEFORE_CODE = 12
+"""After the name of the source: the first and the last line, and four single bytes."""
+_GET_GLOBAL = 5
+_GET_TABLE = 6
+_JUMP = 22
 _HARMLESS = frozenset({*range(4), 9, 10, *range(12, 22), *range(23, 31), 34, 37})
 """All opcodes except the three above and those for loops, upvalues, closures, methods and SETGLOBAL."""
 _IS_CONSTANT = 1 << 8
+"""The bit of an operand that makes it the index of a constant instead of a register."""
 _NO_JUMP = (1 << 17) - 1
+"""The bias of a jump's offset: a smaller operand jumps backwards."""
 _CONSTANT_BYTES = {0: 0, 1: 1, 3: 8}
 """The sizes of nil, boolean and number constants."""
 
@@ -47,6 +54,10 @@ def is_bounded(dumped: bytes) -> bool:
 
 
 def _is_harmless(instruction: int, names: list[bytes | None]) -> bool:
+    """Whether an instruction is allowed. A global or field must be a listed constant, and a jump go forward.
+
+    The opcode is in the low six bits, and the operand that matters here begins at bit 14.
+    """
     operation = instruction & 0x3F
     if operation == _GET_GLOBAL:
         return names[instruction >> 14] in GLOBALS

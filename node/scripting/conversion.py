@@ -4,6 +4,10 @@ A nested value passes between Python and Lua as a string of type marks and a fla
 transfer is faster than one per element. Python also never touches a table that a script built, because it
 could not catch errors from its metamethods.
 
+On the way to Lua, the marks are: `v` a plain value, `n` nil, `d` a double, `b` a big number, `t` a verbatim
+string, `+` a status and `-` an error. `[]`, `<>` and `{}` enclose an array, a set and a map. On the way back,
+`s` is a string, `i` a number, `v` a verbatim string, and `t` and `f` are the booleans.
+
 Source of the rules: Redis's manual, "Data type conversion" of Lua scripts.
 """
 
@@ -27,7 +31,8 @@ from shoal.node.resp.replies import (
 )
 from shoal.node.resp.writer import encode
 
-INT64_MIN, INT64_MAX = -(1 << 63), (1 << 63) - 1
+INT64_MIN = -(1 << 63)
+INT64_MAX = (1 << 63) - 1
 
 ARGUMENTS_MAX = 1000
 """More arguments are passed as a table, because Lua's stack holds only a few thousand."""
@@ -48,7 +53,11 @@ _LINES: dict[bytes, tuple[str, Callable[[bytes], object]]] = {
 
 
 def to_lua(reply: Reply, resp: int, table: ToTable) -> Any:
-    """Convert a reply for `redis.call`: a plain value, or marks and values. `table` builds a Lua table."""
+    """Convert a reply for `redis.call`. `table` builds a Lua table.
+
+    The result is a plain value, or (marks, True, values). Two common cases have a shorter form: `+` comes
+    with the status itself, and `*` with the finished table of a flat array.
+    """
     kind = type(reply)
     if kind is bytes or kind is int:
         return reply
@@ -82,7 +91,9 @@ def _flatten(data: bytes, at: int, marks: list[str], values: list[Any]) -> int:
     knows, and no second list of those classes can fall behind.
     """
     end = data.index(b"\r\n", at)
-    kind, line, at = data[at : at + 1], data[at + 1 : end], end + 2
+    kind = data[at : at + 1]
+    line = data[at + 1 : end]
+    at = end + 2
     if line == b"-1" and kind in b"$*":
         marks.append("v")
         values.append(False)
@@ -116,6 +127,7 @@ def from_lua(marks: bytes, values: Iterator[Any], resp: int) -> Reply:
     position = 0
 
     def one() -> Reply:
+        """Convert the value whose mark is next, with all that is nested in it."""
         nonlocal position
         mark = marks[position : position + 1]
         position += 1
@@ -163,11 +175,13 @@ def boolean(value: bool, resp: int) -> Reply:
 def to_integer(number: float) -> int:
     """Truncate a Lua number. NaN and values out of range become INT64_MIN."""
     if type(number) is float:
-        number = int(number) if number - number == 0 else INT64_MIN
+        number = int(number) if number - number == 0 else INT64_MIN  # only a finite number gives 0
     return int(number) if INT64_MIN <= number <= INT64_MAX else INT64_MIN
 
 
 def script_error(text: bytes, *, counted: bool) -> CommandError:
+    """Return an error that a script has made or passed on. `counted` means that the statistics have it."""
     error = CommandError(text)
-    error.counted, error.is_from_script = counted, True
+    error.counted = counted
+    error.is_from_script = True
     return error

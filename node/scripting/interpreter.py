@@ -82,14 +82,14 @@ class Debugger(Protocol):
         """Output one frame of a stack trace."""
 
     def say(self, text: bytes) -> None:
-        """`redis.debug`"""
+        """Output a message of `redis.debug`."""
 
     def stop_soon(self) -> None:
-        """`redis.breakpoint`"""
+        """Stop at the next line, for `redis.breakpoint`."""
 
 
 class Bridge(Protocol):
-    """See `native/bridge.pyx`."""
+    """Lets the compiled Lua module run commands without Python objects. See `native/bridge.pyx`."""
 
     @property
     def address(self) -> bytes: ...
@@ -124,7 +124,7 @@ class Caller(Protocol):
         """Return whether the user may run a command, or an error text if the command is invalid."""
 
     def cpu_seconds(self) -> float:
-        """`os.clock`"""
+        """Return the CPU time for `os.clock`."""
 
     def random(self) -> int: ...
 
@@ -144,6 +144,11 @@ class Interpreter:
         deprecated_api: bool = False,
         release: releases.Release | None = None,
     ) -> None:
+        """Create the Lua state, and run `lua/sandbox.lua` to build the environment of scripts.
+
+        The sandbox gets the table `host`, with all that it may use of Python and the server. `release` is the
+        server that the node emulates, if any.
+        """
         self._sources = sources
         self._caller = caller
         self._lua = LuaRuntime(
@@ -206,6 +211,7 @@ class Interpreter:
         vars(self).clear()
 
     def _load(self, name: str) -> Callable[..., Any]:
+        """Compile one file of the sandbox, without running it."""
         chunk: Callable[..., Any] = self._lua.compile(self._sources[name], name=b"=lib")
         return chunk
 
@@ -221,6 +227,7 @@ class Interpreter:
         return script, self._is_bounded
 
     def _prepare(self, dumped: bytes) -> bytes:
+        """Record whether a script is bounded, and patch its tail calls. The sandbox calls this to compile."""
         self._is_bounded = is_bounded(dumped)
         return keep_frames(dumped)
 
@@ -248,7 +255,11 @@ class Interpreter:
         return error
 
     def to_reply(self, name: bytes, result: Any) -> Reply:
-        """Convert what a compiled script has returned. That may be an error."""
+        """Convert what a compiled script has returned. That may be an error.
+
+        A tuple has the marks of `conversion.py`, and then its values, either inline or in one table. The mark
+        `!` means that the script has raised an error.
+        """
         kind = type(result)
         if kind is bytes:
             return result  # type: ignore[no-any-return]
@@ -287,6 +298,7 @@ class Interpreter:
             self._caller.debugger.say(text)
 
     def _stop_soon(self) -> bool:
+        """Implement `redis.breakpoint`. Returns False if the script is not being debugged."""
         if self._caller.debugger is None:
             return False
         self._caller.debugger.stop_soon()
@@ -294,13 +306,14 @@ class Interpreter:
 
     def load_library(self, source: bytes, name: bytes, accept: Accept) -> list[RegisteredFunction]:
         """Run a library's code and return its functions. `accept` rejects one by returning an error text."""
-        self._registered, self._accept = [], accept
+        self._registered = []
+        self._accept = accept
         try:
             callbacks, *message = _as_tuple(self._load_library(source, name))
         except LuaError as error:
             self.collect()
             raise CommandError(f"ERR Error registering functions: {error}") from None
-        if callbacks == b"!":
+        if callbacks == b"!":  # the library has failed to compile or to run
             raise CommandError(b"ERR Error " + message[0])
         for function, callback in zip(self._registered, list(callbacks.values()), strict=True):
             function.callback = callback
@@ -309,6 +322,10 @@ class Interpreter:
     def _register(
         self, name: bytes, flags: bytes, description: bytes | bool, dumped: bytes | bool
     ) -> bytes | None:
+        """Implement `redis.register_function`. Returns an error text if `_accept` refuses the function.
+
+        `dumped` is the function's bytecode. Like `description`, it is False if there is none.
+        """
         function = RegisteredFunction(
             name, flags.split(b",") if flags else [], description if isinstance(description, bytes) else None
         )
@@ -330,6 +347,7 @@ class Interpreter:
         line: bytes | Literal[False],
         counted: bool,
     ) -> CommandError:
+        """Return the reply for an error that a script has raised, with its source and line if known."""
         if text == _OUT_OF_MEMORY:
             self.collect()
             text = b"ERR Error running script " + name + b", not enough memory"
@@ -355,9 +373,11 @@ class Interpreter:
         return to_lua(reply, self._caller.resp, self.new_table)
 
     def _call_many(self, count: int, args: Any) -> Any:
+        """`call` with the arguments in a Lua table, because there are too many for Lua's stack."""
         return self.call(*[args[position] for position in range(1, int(count) + 1)])
 
     def _may_run(self, *args: Any) -> Any:
+        """Implement `redis.acl_check_cmd`. Returns a boolean, or an error text for an invalid command."""
         encoded = _encode_arguments(args)
         if encoded is None:
             return _INVALID_ARGUMENTS.removeprefix(b"ERR ")
@@ -368,12 +388,17 @@ class Interpreter:
 
 
 def _emulated_identity(release: releases.Release | None) -> dict[bytes, object]:
-    """Return the entries of `host` from which scripts learn which server they run on."""
+    """Return the entries of `host` from which scripts learn which server they run on, and what it lacks."""
     if release is None:
         return {}
     if not release.is_valkey:
-        return {b"is_redis": True}
+        return {
+            b"is_redis": True,
+            b"is_redis_6": release.series < (7, 0),
+            b"lacks_os": release.series < (7, 4),
+        }
     return {
+        b"lacks_os": release.series < (8, 0),
         b"server_name": release.product.encode(),
         b"valkey_version": release.version.encode(),
         b"valkey_version_number": releases.version_number(release.version),

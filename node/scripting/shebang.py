@@ -53,6 +53,7 @@ def split_shebang(body: bytes) -> tuple[ScriptFlag, bytes]:
 
 
 def _flags(names: Iterable[bytes]) -> ScriptFlag:
+    """Combine flags by their names. Raises CommandError for an unknown one."""
     flags = ScriptFlag.NONE
     for name in names:
         if name not in FLAG_NAMES:

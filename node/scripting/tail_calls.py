@@ -16,18 +16,22 @@ from struct import unpack_from
 
 _HEADER_BYTES = 12
 _OPCODE = 0x3F
-_CALL, _TAIL_CALL = 28, 29
+_CALL = 28
+_TAIL_CALL = 29
 _FROM_TABLE = frozenset({5, 6, 11})
 """GETGLOBAL, GETTABLE, SELF."""
 _WRITES_REGISTER = frozenset({*range(7), *range(10, 22), 28, 36})
 """Instructions whose first operand is a register they set."""
-_NIL, _BOOLEAN, _NUMBER, _STRING = 0, 1, 3, 4
+_NIL = 0
+_BOOLEAN = 1
+_NUMBER = 3
+_STRING = 4
 
 
 def keep_frames(dumped: bytes) -> bytes:
     """Return the precompiled chunk with its tail calls of built-in functions patched."""
     chunk = bytearray(dumped)
-    size_t = chunk[8]
+    size_t = chunk[8]  # the width of a string's length
     _ChunkPatcher(chunk, size_t).function(_HEADER_BYTES)
     return bytes(chunk)
 
@@ -40,23 +44,28 @@ class _ChunkPatcher:
         self.size_t = size_t
 
     def function(self, at: int) -> int:
+        """Patch the function at this position and those nested in it, and skip its debug information."""
         at = self.string(at) + 4 + 4 + 4  # the source's name; first and last line, four single bytes
         count = self.number(at)
         self.instructions(at + 4, count)
         at = self.constants(at + 4 + 4 * count)
-        count, at = self.number(at), at + 4
-        for _ in range(count):
+        count = self.number(at)
+        at += 4
+        for _ in range(count):  # nested functions
             at = self.function(at)
         at += 4 + 4 * self.number(at)  # line numbers
-        count, at = self.number(at), at + 4
+        count = self.number(at)
+        at += 4
         for _ in range(count):  # local variables
             at = self.string(at) + 8
-        count, at = self.number(at), at + 4
+        count = self.number(at)
+        at += 4
         for _ in range(count):  # names of upvalues
             at = self.string(at)
         return at
 
     def instructions(self, at: int, count: int) -> None:
+        """Change the opcode of each tail call whose function comes from a table or a global to CALL."""
         for index in range(count):
             offset = at + 4 * index
             instruction = self.number(offset)
@@ -65,7 +74,7 @@ class _ChunkPatcher:
 
     def _is_from_table(self, at: int, index: int, call: int) -> bool:
         """Whether the function called was put into its register by an access to a table."""
-        register = call >> 6 & 0xFF
+        register = call >> 6 & 0xFF  # operand A
         for earlier in range(index - 1, -1, -1):
             instruction = self.number(at + 4 * earlier)
             if instruction >> 6 & 0xFF == register and instruction & _OPCODE in _WRITES_REGISTER:
@@ -73,9 +82,12 @@ class _ChunkPatcher:
         return False
 
     def constants(self, at: int) -> int:
-        count, at = self.number(at), at + 4
+        """Skip a function's constants."""
+        count = self.number(at)
+        at += 4
         for _ in range(count):
-            kind, at = self.chunk[at], at + 1
+            kind = self.chunk[at]
+            at += 1
             if kind == _STRING:
                 at = self.string(at)
             else:

@@ -29,14 +29,21 @@ _NUMBER = re.compile(
 )
 _MAX_NUMBER_BYTES = 5119
 _DIGITS = 17
-_READ_PER_UNIT, _UNITS_PER_RUN, _UNITS_PER_OTHER = 16, 16, 4
+_READ_PER_UNIT = 16
+_UNITS_PER_RUN = 16
+_UNITS_PER_OTHER = 4
+"""The work that `reduce_numbers` charges: short decimals per unit, units per run, and per other text."""
 
 
 def reduce_numbers(operation: bytes, runs: Iterator[Run], budget: Budget) -> Steps:
-    """Elements that are no numbers are skipped."""
+    """Reduce the elements with SUM, MIN, MAX, AND, OR or XOR, in steps. The result is None without a number.
+
+    Elements that are not numbers are skipped. A bitwise operation also skips those beyond 64 bits.
+    """
     result = None
     for _, texts in runs:
-        digits, scales = np.empty(len(texts), np.int64), np.empty(len(texts), np.int64)
+        digits = np.empty(len(texts), np.int64)
+        scales = np.empty(len(texts), np.int64)
         others = read_decimals(texts, digits.data, scales.data)
         numbers = digits.astype(np.longdouble) / scales
         for rank in others:
@@ -61,11 +68,14 @@ def _parse(text: bytes) -> Any:
     found = _NUMBER.fullmatch(text) if len(text) <= _MAX_NUMBER_BYTES else None
     if found is None:
         return np.nan
-    number, digits = np.fromstring(text, np.longdouble, sep=" ")[0], found[1] or found[2] or b""
+    number = np.fromstring(text, np.longdouble, sep=" ")[0]
+    digits = found[1] or found[2] or b""
+    # A mantissa that is not zero has underflowed if the result is 0, and overflowed if it is infinite.
     return np.nan if digits.strip(b"0.") and (not number or np.isinf(number)) else number
 
 
 def _combine(operation: bytes, result: Any, numbers: NDArray[np.longdouble]) -> Any:
+    """Fold more numbers into the result so far, which is None at first."""
     if operation in _BITWISE:
         bits = _BITWISE[operation].reduce(numbers.astype(np.int64))
         return bits if result is None else _BITWISE[operation](result, bits)
@@ -74,12 +84,13 @@ def _combine(operation: bytes, result: Any, numbers: NDArray[np.longdouble]) -> 
             if result is not None:
                 numbers[0] += result
             return numbers.cumsum()[-1]  # `sum` adds in pairs, which rounds differently
-    choose, rank = (min, numbers.argmin()) if operation == b"MIN" else (max, numbers.argmax())
+    choose = min if operation == b"MIN" else max
+    rank = numbers.argmin() if operation == b"MIN" else numbers.argmax()
     return numbers[rank] if result is None else choose(result, numbers[rank])
 
 
 def _format(number: np.longdouble) -> bytes:
-    """C's `%.17Lg`."""
+    """Format a number as C's `%.17Lg` does."""
     if float(number) == number:
         return b"%.17g" % float(number)
     text = np.format_float_scientific(number, _DIGITS - 1, unique=False)

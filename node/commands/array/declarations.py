@@ -8,11 +8,16 @@ from shoal.node.commands.spec import Arg, Flag, KeyUse, block, key_arg, one_key,
 from shoal.node.implementation import IS_COMPILED
 
 _ELEMENTS = "native.array_elements" if IS_COMPILED else "array.elements"
-_READ, _ADD, _FAST = Flag.READONLY, Flag.WRITE | Flag.DENYOOM, Flag.FAST
-_INDEX, _INDEXES = Arg("index", "integer"), Arg("index", "integer", multiple=True)
-_VALUE, _VALUES = Arg("value", "string"), Arg("value", "string", multiple=True)
+_READ = Flag.READONLY
+_ADD = Flag.WRITE | Flag.DENYOOM
+_FAST = Flag.FAST
+_INDEX = Arg("index", "integer")
+_INDEXES = Arg("index", "integer", multiple=True)
+_VALUE = Arg("value", "string")
+_VALUES = Arg("value", "string", multiple=True)
 _RANGE = Arg("start", "integer"), Arg("end", "integer")
-_FOR_EACH, _IN_RANGE = "O(log N) for each element.", "O(log N + M) for M elements in the range."
+_FOR_EACH = "O(log N) for each element."
+_IN_RANGE = "O(log N + M) for M elements in the range."
 
 
 def _declare(
@@ -25,6 +30,7 @@ def _declare(
     module: str = _ELEMENTS,
     change: KeyUse = KeyUse.UPDATE,
 ) -> None:
+    """Declare a command on one array. Its handler has the same name in `module`, in lower case."""
     command(
         name,
         arity=arity,

@@ -15,6 +15,7 @@ _MISSING = ArrayValue()  # stands in for a missing key, and stays empty
 
 
 def parse_index(text: bytes, highest: int = MAX_INDEX) -> int:
+    """Parse an unsigned index as leniently as C's `strtoull`, or raise CommandError."""
     index = parse_integer(text)
     if index is None:
         text = text.partition(b"\0")[0]
@@ -36,6 +37,7 @@ def wrong_arity(name: str) -> CommandError:
 
 
 def index_reply(number: int) -> Reply:
+    """Return an index as an integer reply, or as a big number if it exceeds a signed 64-bit integer."""
     return number if number <= INT64_MAX else BigNumber(b"%d" % number)
 
 
@@ -44,6 +46,7 @@ def read_array(call: Call, key: bytes) -> ArrayValue:
 
 
 def _writable(call: Call, key: bytes) -> ArrayValue:
+    """Return the key's array for modification. A missing key gets an empty one."""
     value = call.db.change_as(key, ArrayValue)
     if value is None:
         value = ArrayValue()
@@ -52,6 +55,7 @@ def _writable(call: Call, key: bytes) -> ArrayValue:
 
 
 def _put_from(value: ArrayValue, index: int, texts: Sequence[bytes]) -> int:
+    """Set consecutive elements from `index` on, and return how many are new."""
     added = 0
     for offset, text in enumerate(texts):
         added += value.put(index + offset, text)
@@ -80,7 +84,8 @@ def armget(call: Call, key: bytes, *indexes: bytes) -> Reply:
 
 
 def argetrange(call: Call, key: bytes, first: bytes, last: bytes) -> Reply:
-    start, end = parse_index(first), parse_index(last)
+    start = parse_index(first)
+    end = parse_index(last)
     value = read_array(call, key)
     if abs(end - start) >= MAX_RANGE:
         raise CommandError(f"ERR range exceeds maximum of {MAX_RANGE} items")
@@ -89,7 +94,9 @@ def argetrange(call: Call, key: bytes, first: bytes, last: bytes) -> Reply:
 
 
 def arscan(call: Call, key: bytes, first: bytes, last: bytes, *options: bytes) -> Reply:
-    start, end = parse_index(first), parse_index(last)
+    """Return the pairs of index and value from `first` to `last`, in that direction, skipping holes."""
+    start = parse_index(first)
+    end = parse_index(last)
     if len(options) not in (0, 2):
         raise wrong_arity("arscan")
     if options and options[0].upper() != b"LIMIT":
@@ -137,6 +144,7 @@ def ardelrange(call: Call, key: bytes, *texts: bytes) -> Reply:
 
 
 def _delete(call: Call, key: bytes, starts: list[int], ends: list[int], event: str) -> int:
+    """Delete the ranges between `starts` and `ends`, each in either direction. Returns how many elements."""
     value = call.db.change_as(key, ArrayValue)
     if value is None:
         return 0
@@ -168,6 +176,7 @@ def arseek(call: Call, key: bytes, index: bytes) -> Reply:
 
 
 def arinsert(call: Call, key: bytes, *texts: bytes) -> Reply:
+    """Write at the cursor and advance it. Returns the last index written."""
     value = _writable(call, key)
     last = value.cursor + len(texts) - 1
     if last > MAX_INDEX:
@@ -179,6 +188,10 @@ def arinsert(call: Call, key: bytes, *texts: bytes) -> Reply:
 
 
 def arring(call: Call, key: bytes, size_text: bytes, *texts: bytes) -> Reply:
+    """Write at the cursor, wrapping around at `size`. Returns the last index written.
+
+    If the size has changed, the latest elements are first moved to the start of a new array.
+    """
     size = parse_integer(size_text)
     if size is None or size <= 0:
         raise CommandError("ERR invalid size" if size is None else "ERR size must be positive")
@@ -198,6 +211,7 @@ def arring(call: Call, key: bytes, size_text: bytes, *texts: bytes) -> Reply:
 
 
 def _latest_without_holes(value: ArrayValue, most: int) -> list[bytes]:
+    """Return up to `most` elements just before the cursor, oldest first, going back only to a hole."""
     found = _before(value, value.cursor % value.span(), most)
     start = len(found) - found[::-1].index(None) if None in found else 0
     return cast("list[bytes]", found[start:])
@@ -211,6 +225,7 @@ def _before(value: ArrayValue, end: int, count: int) -> list[bytes | None]:
 
 
 def arlastitems(call: Call, key: bytes, count_text: bytes, *options: bytes) -> Reply:
+    """Return up to `count` positions before the cursor, oldest first unless REV. A hole gives null."""
     count = require_integer(count_text, "ERR invalid COUNT")
     if count <= 0:
         return []

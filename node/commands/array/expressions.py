@@ -36,8 +36,12 @@ def compile_expression(pattern: bytes, ignores_case: bool) -> tuple[Callable[[by
     except ImportError:
         raise CommandError("ERR RE needs the Python package google-re2 on the server") from None
     options = re2.Options()
-    options.encoding, options.case_sensitive = re2.Options.Encoding.LATIN1, not ignores_case
-    options.dot_nl, options.never_capture, options.log_errors, options.max_mem = True, True, False, 1 << 20
+    options.encoding = re2.Options.Encoding.LATIN1
+    options.case_sensitive = not ignores_case
+    options.dot_nl = True
+    options.never_capture = True
+    options.log_errors = False
+    options.max_mem = 1 << 20
     translated = _translate(pattern)
     try:
         states = re2.compile(translated, options).programsize
@@ -54,7 +58,11 @@ def _invalid(reason: str) -> CommandError:
 
 
 def _translate(pattern: bytes) -> bytes:
-    parts, depth, groups, previous = [b""], 0, 0, None
+    """Translate a POSIX extended expression to RE2's syntax. Raises CommandError for an invalid one."""
+    parts = [b""]
+    depth = 0
+    groups = 0
+    previous = None
     for found in _TOKEN.finditer(pattern):
         text = found[0]
         if found.lastgroup == "set":
@@ -62,13 +70,18 @@ def _translate(pattern: bytes) -> bytes:
         elif found.lastgroup == "repeat":
             if previous == "repeat":
                 raise _invalid("Invalid use of repetition operators")
+            # POSIX lets a repetition follow nothing. RE2 needs an operand, so it gets an empty group.
             text = (b"()" if parts[-1][:1] in (b"", b"(", b"|") else b"") + _repeat(text)
         elif text.startswith(b"\\"):
             text = _escape(text, groups)
         elif text == b")":
-            text, depth = (text, depth - 1) if depth else (rb"\)", 0)
+            if depth:
+                depth -= 1
+            else:
+                text = rb"\)"  # unmatched, and so a literal
         elif text.startswith(b"(") and not text.endswith(b")"):
-            depth, groups = depth + 1, groups + 1
+            depth += 1
+            groups += 1
         parts.append(text)
         previous = found.lastgroup
     if depth:
@@ -77,6 +90,7 @@ def _translate(pattern: bytes) -> bytes:
 
 
 def _escape(text: bytes, groups: int) -> bytes:
+    """Translate a backslash sequence. An unknown one is a literal byte, and a backreference is refused."""
     if len(text) == 1:
         raise _invalid("Trailing backslash")
     if text[1:].isdigit():
@@ -87,6 +101,7 @@ def _escape(text: bytes, groups: int) -> bytes:
 
 
 def _repeat(text: bytes) -> bytes:
+    """Check a repetition operator. Bounds in braces get their minimum spelled out, as RE2 requires."""
     if not text.startswith(b"{"):
         return text
     found = _BOUNDS.fullmatch(text)
@@ -102,7 +117,7 @@ def _repeat(text: bytes) -> bytes:
 
 
 def _set(text: bytes) -> bytes:
-    """In POSIX, a backslash between brackets stands for itself."""
+    """Translate a bracket expression. In POSIX, a backslash between brackets stands for itself."""
     found = _SET.fullmatch(text)
     if found is None:
         raise _invalid("Missing ']'")
@@ -110,6 +125,7 @@ def _set(text: bytes) -> bytes:
 
 
 def _member(found: re.Match[bytes]) -> bytes:
+    """Translate one member of a bracket expression: a named class, or a byte or range in hexadecimal."""
     name, collating, first, last = found.groups()
     if collating:
         raise _invalid("Unknown collating element")

@@ -17,23 +17,32 @@ from shoal.node.dataset.algorithms.numbers import INT64_MAX
 from shoal.node.dataset.array_type import Run
 from shoal.node.resp.replies import CommandError, Reply
 
-MAX_PREDICATES, MAX_EXPRESSION_BYTES = 250, 2048
+MAX_PREDICATES = 250
+MAX_EXPRESSION_BYTES = 2048
 MAX_STATES = 100_000
 MAX_ELEMENT_COST = 1 << 24
 """One test of one element cannot pause. At worst, it costs the bytes times the states of the pattern."""
 _TOO_LARGE = "ERR an element is too large for these patterns"
 _STEP_COST = CHECK_EVERY * BYTES_PER_UNIT
 _CALL_COST = 8
+"""The cost of testing an element besides that of its bytes, counted in bytes."""
 
 Test = Callable[[list[bytes]], Iterable[object]]
 
 
 class _Search:
+    """The predicates and options of one ARGREP. The *states* of a predicate are its cost for each byte."""
+
     def __init__(self, arguments: Sequence[bytes]) -> None:
-        self._limit, self._combine = INT64_MAX, any
-        self._states = self._most_states = 0
+        """Parse the arguments after the range, and compile the predicates."""
+        self._limit = INT64_MAX
+        self._combine = any
+        self._states = 0
+        self._most_states = 0
+        """The sum of the states of all predicates, and the most that one of them has."""
         predicates: list[tuple[bytes, bytes]] = []
-        flags, rest = set(), iter(arguments)
+        flags = set()
+        rest = iter(arguments)
         for name in map(bytes.upper, rest):
             if name in (b"AND", b"OR"):
                 self._combine = all if name == b"AND" else any
@@ -56,7 +65,8 @@ class _Search:
                 predicates.append((name, text))
         if not predicates:
             raise CommandError(SYNTAX_ERROR)
-        self._with_values, self._ignores_case = b"WITHVALUES" in flags, b"NOCASE" in flags
+        self._with_values = b"WITHVALUES" in flags
+        self._ignores_case = b"NOCASE" in flags
         self._tests = [self._compile(name, text) for name, text in predicates]
 
     def _compile(self, name: bytes, text: bytes) -> tuple[Test, int]:
@@ -75,6 +85,7 @@ class _Search:
         return partial(_contain, text), states
 
     def _add_states(self, states: int, error: str) -> int:
+        """Count a predicate's states and return them. Raises `error` if all together are too many."""
         self._states += states
         self._most_states = max(self._most_states, states)
         if self._states > MAX_STATES:
@@ -93,6 +104,7 @@ class _Search:
             yield (indexes, texts), size
 
     def _passing(self, texts: list[bytes], size: int, budget: Budget) -> Generator[None, None, Iterable[int]]:
+        """Return the positions of the texts that match. It yields between predicates, when a pause is due."""
         texts = list(map(bytes.lower, texts)) if self._ignores_case else texts
         columns: list[Iterable[object]] = []
         for test, states in self._tests:
@@ -105,6 +117,7 @@ class _Search:
         return compress(range(len(texts)), passes)
 
     def run(self, runs: Iterator[Run], found: Rows, budget: Budget) -> Steps:
+        """Search the runs in steps, add the matches to `found` up to the limit, and return the reply."""
         for run in runs:
             for (indexes, texts), size in self._batches(*run):
                 ranks = yield from self._passing(texts, size, budget)
@@ -121,14 +134,18 @@ class _Search:
 
 
 def _contain(wanted: bytes, texts: list[bytes]) -> list[bool]:
+    """Return whether each text contains `wanted`. One search of all texts rules out most batches."""
     if wanted not in b"".join(texts):
         return [False] * len(texts)
     return [each.find(wanted) >= 0 for each in texts]  # `in` is slower: it first tries for an integer
 
 
 def argrep(call: Call, key: bytes, first: bytes, last: bytes, *arguments: bytes) -> Reply:
+    """Return the indexes in a range whose elements match any of the predicates, or with AND all."""
+    # `-` is index 0. `+` is the highest index, which is None until the array is known.
     bounds = [None if text == b"+" else 0 if text == b"-" else parse_index(text) for text in (first, last)]
-    search, value = _Search(arguments), read_array(call, key)
+    search = _Search(arguments)
+    value = read_array(call, key)
     if not value:
         return []
     start, end = (value.span() - 1 if bound is None else bound for bound in bounds)

@@ -11,19 +11,24 @@ from shoal.node.resp.writer import encode_reply
 
 MAX_ATOMIC_NS = 2_000_000_000
 _TOO_SLOW = "ERR the command takes too long without a pause: use a smaller range"
-_ROWS_AT_ONCE, _BYTES_AT_ONCE = 1024, 1 << 20
+_ROWS_AT_ONCE = 1024
+_BYTES_AT_ONCE = 1 << 20
 
 
 class Rows:
     """An array that is encoded as it grows. Otherwise the last step would encode and free all rows."""
 
     def __init__(self, protocol: int) -> None:
-        self._protocol, self.count, self._size = protocol, 0, 0
+        self._protocol = protocol
+        self.count = 0
         self._parts: list[bytes] = []
+        """The rows that are encoded."""
         self._latest: list[Reply] = []
+        self._size = 0
+        """The rows that are not yet encoded, and an upper bound on the bytes in their values."""
 
     def extend(self, rows: list[Reply], size: int) -> None:
-        """Their values have at most `size` bytes."""
+        """Append rows whose values have at most `size` bytes in all. Once enough wait, they are encoded."""
         self._size += size
         self._latest += rows
         self.count += len(rows)
@@ -32,7 +37,8 @@ class Rows:
 
     def _encode(self) -> None:
         self._parts.append(encode_reply(self._latest, self._protocol).partition(b"\n")[2])  # without a count
-        self._latest, self._size = [], 0
+        self._latest = []
+        self._size = 0
 
     def reply(self) -> Reply:
         if not self._parts:
@@ -43,7 +49,7 @@ class Rows:
 
 
 def run_read(call: Call, steps: Steps) -> Reply:
-    """Most reads end in their first step, and so need no scheduling."""
+    """Run the first step of a read now, and schedule any others. Most reads end in their first step."""
     try:
         next(steps)
     except StopIteration as end:
@@ -52,8 +58,12 @@ def run_read(call: Call, steps: Steps) -> Reply:
 
 
 def _limited(call: Call, steps: Steps) -> Steps:
-    """The time starts again in each turn. So it runs out only for a read that cannot pause."""
-    budget, turn_ms = Budget(), None
+    """Run the steps, and fail if they take more than `MAX_ATOMIC_NS` within one turn of the event loop.
+
+    The time starts again in each turn. So it runs out only for a read that cannot pause, as in a script.
+    """
+    budget = Budget()
+    turn_ms = None
     while True:
         if turn_ms != call.steady_ms:
             turn_ms = call.steady_ms

@@ -12,12 +12,16 @@ from shoal.node.commands.options import SYNTAX_ERROR
 from shoal.node.dataset.array_type import MAX_INDEX, SLICE_SIZE, Run
 from shoal.node.resp.replies import CommandError, Reply
 
-_COUNTS, _ARITHMETIC = (b"MATCH", b"USED"), (b"SUM", b"MIN", b"MAX", b"AND", b"OR", b"XOR")
+_COUNTS = (b"MATCH", b"USED")
+_ARITHMETIC = (b"SUM", b"MIN", b"MAX", b"AND", b"OR", b"XOR")
 _COUNTED_PER_UNIT = 32
 
 
 def arop(call: Call, key: bytes, first: bytes, last: bytes, operation: bytes, *operands: bytes) -> Reply:
-    start, end, operation = parse_index(first), parse_index(last), operation.upper()
+    """Reduce a range to one value, in steps. USED counts its elements, and MATCH those equal to a value."""
+    start = parse_index(first)
+    end = parse_index(last)
+    operation = operation.upper()
     if operation not in _COUNTS + _ARITHMETIC:
         raise CommandError("ERR unknown operation")
     if operation == b"MATCH" and len(operands) != 1:
@@ -33,6 +37,7 @@ def arop(call: Call, key: bytes, first: bytes, last: bytes, operation: bytes, *o
 
 
 def _count(runs: Iterator[Run], budget: Budget, wanted: bytes | None = None) -> Steps:
+    """Count the elements in steps: all of them, or those equal to `wanted`."""
     count = 0
     for _, texts in runs:
         count += len(texts) if wanted is None else texts.count(wanted)
@@ -42,6 +47,7 @@ def _count(runs: Iterator[Run], budget: Budget, wanted: bytes | None = None) -> 
 
 
 def arinfo(call: Call, key: bytes, *options: bytes) -> Reply:
+    """Describe an array with the fields of Redis. Shoal has no directory, so it reports its slices there."""
     if [option.upper() for option in options] not in ([], [b"FULL"]):
         raise CommandError(SYNTAX_ERROR)
     value = read_array(call, key)

@@ -54,7 +54,7 @@ def flushdb(call: Call, *mode: bytes) -> Reply:
     merged=Merged.FIRST,
 )
 def flushall(call: Call, *mode: bytes) -> Reply:
-    """Propagated even if the dataset is empty, because a replica's may not be."""
+    """Flush all databases. It is propagated even if the dataset is empty, because a replica's may not be."""
     require_flush_mode(mode)
     _count_flushed(call, mode, call.keyspace.flush(lazily=_is_async(call, mode), cause="flushall"))
     _tell_plug_ins(call)
@@ -63,6 +63,7 @@ def flushall(call: Call, *mode: bytes) -> Reply:
 
 
 def _tell_plug_ins(call: Call) -> None:
+    """Tell the data of all plug-ins of a flush, and record a change if any of it has changed."""
     if sum(data.flushed() for data in call.keyspace.module_data.values()):
         call.module_data_changed()
 
@@ -72,7 +73,7 @@ def _is_async(call: Call, mode: tuple[bytes, ...]) -> bool:
 
 
 def _count_flushed(call: Call, mode: tuple[bytes, ...], keys: int) -> None:
-    """Redis 8.0 and Valkey 8.1 both count the keys as freed lazily, with ASYNC and without a mode."""
+    """Count flushed keys as freed lazily. Redis 8.0 and Valkey 8.1 do so with ASYNC and without a mode."""
     if not mode or _is_async(call, mode):
         call.keyspace.lazily_freed += keys
 

@@ -93,7 +93,8 @@ def pexpireat(call: Call, key: bytes, unix_milliseconds: bytes, *conditions: byt
 
 def _expire_at(call: Call, key: bytes, at_ms: int, conditions: Set[bytes]) -> Reply:
     """Set the expiry, or delete the key if it is in the past. Propagates PEXPIREAT or DEL."""
-    db, keyspace = call.db, call.keyspace
+    db = call.db
+    keyspace = call.keyspace
     if db.touch(key) is None or (conditions and not _allowed(db.expiry(key), at_ms, conditions)):
         return 0
     if at_ms <= keyspace.now_ms and has_passed(call, at_ms):
@@ -213,6 +214,7 @@ def pexpiretime(call: Call, key: bytes) -> Reply:
 
 
 def _expires_at(db: Database, key: bytes) -> int:
+    """Return the key's expiry in Unix milliseconds, or NO_KEY, or NO_EXPIRY."""
     if db.read_no_touch(key) is None:
         return NO_KEY
     at_ms = db.expiry(key)

@@ -162,6 +162,7 @@ def renamenx(call: Call, key: bytes, new_key: bytes) -> Reply:
 
 
 def _rename(db: Database, key: bytes, new_key: bytes, value: Value) -> None:
+    """Move a value and its expiry to a new name, replacing any key there."""
     if isinstance(value, ModuleValue):
         value.renaming(db, key, new_key)
         value = cast(Value, db.stored(key))  # a change during a snapshot makes a copy
@@ -200,7 +201,8 @@ def place(db: Database, key: bytes, value: Value, expiry: int | None) -> None:
     ),
 )
 def copy(call: Call, source: bytes, destination: bytes, *options: bytes) -> Reply:
-    target, replace = call.db, False
+    target = call.db
+    replace = False
     rest = iter(options)
     for option in rest:
         match option.upper():
@@ -237,7 +239,8 @@ def move(call: Call, key: bytes, database: bytes) -> Reply:
     if not call.has_databases:
         raise CommandError("ERR MOVE is not allowed in cluster mode")
     databases = call.keyspace.databases
-    source, target = call.db, databases[parse_database(database, len(databases))]
+    source = call.db
+    target = databases[parse_database(database, len(databases))]
     if source is target:
         raise CommandError(SAME_OBJECT)
     value = source.touch(key)

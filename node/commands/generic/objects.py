@@ -31,6 +31,7 @@ NO_LRU = (
 )
 NO_ROOM = "OOM the value would not fit within 'maxmemory'"
 FREE_EXPANSION_BYTES = 1 << 20
+"""By so much a restored value may exceed its payload without a check against `maxmemory`."""
 SECOND_WORD = (key_at(2, KeyUse.RO),)
 NONDETERMINISTIC = ("nondeterministic_output",)
 
@@ -177,8 +178,12 @@ def restore(call: Call, key: bytes, ttl: bytes, payload: bytes, *args: bytes) ->
 
 
 def require_room(call: Call, values: dict[bytes, Value], sent_bytes: int) -> None:
-    """A write may pass `maxmemory` by about its own size. But a payload can be far smaller than its value."""
-    size, allowed = sum(map(value_bytes, values.values())), sent_bytes + FREE_EXPANSION_BYTES
+    """Raise CommandError if restored values are far larger than their payload, and exceed `maxmemory`.
+
+    Any write may pass `maxmemory` by about its own size. But a payload can be far smaller than its value.
+    """
+    size = sum(map(value_bytes, values.values()))
+    allowed = sent_bytes + FREE_EXPANSION_BYTES
     if size > allowed:
         replaced = sum(value_bytes(old) for old in map(call.db.stored, values) if old is not None)
         if size - replaced > allowed and not call.has_room_for(size - replaced, replaced):
@@ -188,8 +193,13 @@ def require_room(call: Call, values: dict[bytes, Value], sent_bytes: int) -> Non
 def _prepare_restore(
     call: Call, key: bytes, ttl: bytes, payload: bytes, args: tuple[bytes, ...]
 ) -> Preparation:
-    """Those of one key end in their order. A client that has timed out may be sending a newer value."""
-    queues, trusted = call.keyspace.restores_in_steps, call.keyspace.trusts_payloads
+    """Decode a payload in steps, and return the function that completes the RESTORE.
+
+    The restores of one key wait in a queue and end in their order, because a client that has timed out may
+    be sending a newer value.
+    """
+    queues = call.keyspace.restores_in_steps
+    trusted = call.keyspace.trusts_payloads
     queue = queues.setdefault(key, [])
     queue.append(call)
     try:
@@ -211,7 +221,11 @@ def _prepare_restore(
 def _restore(
     call: Call, key: bytes, ttl: bytes, payload: bytes, args: tuple[bytes, ...], value: Value | None
 ) -> Reply:
-    """For a large value, this runs again once that is decoded: another client may have created the key."""
+    """Run RESTORE. `value` is the decoded payload, or None if it is not yet decoded.
+
+    A large payload is decoded in steps. This then runs again with the value, and repeats its checks, because
+    another client may have created the key.
+    """
     db = call.db
     options = _parse_restore_options(args)
     if not options.replace and db.touch(key) is not None:
@@ -242,6 +256,7 @@ def _restore(
         set_frequency(db, key, options.frequency)
     db.changed(key, "restore")
     call.keyspace.observers.report(db, key, Change.RESTORED)
+    # Replicas get a checksum and an absolute expiry. For field expiries, they may get plain commands.
     portable = dump_payload.with_checksum(payload)
     if call.keyspace.restores_as_commands and dump_payload.has_deadlines(value):
         for argv in restoring(key, value, expiry):
@@ -281,6 +296,7 @@ class _RestoreOptions:
 
 
 def _parse_restore_options(args: tuple[bytes, ...]) -> _RestoreOptions:
+    """Parse the options of RESTORE. IDLETIME and FREQ exclude each other."""
     options = _RestoreOptions()
     rest = iter(args)
     for arg in rest:

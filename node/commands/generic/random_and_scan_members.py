@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-
 from shoal.node.commands.call import Call
 from shoal.node.commands.counts import parse_random_count, require_signed_count
 from shoal.node.commands.options import SCAN_ARGS, SYNTAX_ERROR, ScanOptions, parse_cursor, parse_scan_options
@@ -115,6 +113,8 @@ def zrandmember(call: Call, key: bytes, *options: bytes) -> Reply:
 
 def _sample(call: Call, table: Table[float] | HashValue | LiveFields | SetValue, count: int) -> list[bytes]:
     """Sample keys, unless the reply would exceed the client's output limit and disconnect it."""
+    if count >= 0:  # the data bounds such a reply
+        return table.random_picks(call.rng, count)
     if not call.may_answer_with(-count):
         return []
     if -count > MAX_REPEATED_ELEMENTS:
@@ -122,8 +122,7 @@ def _sample(call: Call, table: Table[float] | HashValue | LiveFields | SetValue,
             f"ERR value is out of range, a negative count must be at least -{MAX_REPEATED_ELEMENTS}"
         )
     keys = table.random_picks(call.rng, count)
-    if count < 0:
-        _limit_bytes(sum(map(len, keys)))
+    _limit_bytes(sum(map(len, keys)))
     return keys
 
 
@@ -196,22 +195,30 @@ def hscan(call: Call, key: bytes, cursor: bytes, *args: bytes) -> Reply:
     tips=_UNPREDICTABLE,
 )
 def zscan(call: Call, key: bytes, cursor: bytes, *args: bytes) -> Reply:
+    """Scan one batch. A set that Redis would keep as a listpack is returned whole, in score order."""
     position = parse_cursor(cursor)
     value = call.db.read_as(key, SortedSet)
     if value is None:
         return [b"0", []]
     options = parse_scan_options(args, with_noscores=call.emulates_valkey)
-    scores: Mapping[bytes, float]
-    if len(value) <= call.encoding_limits.zset_max_listpack_entries:  # libraries rely on a listpack's order
-        position, scores = 0, dict(value.items())
-        members = list(scores) if options.pattern is None else select_matching(options.pattern, list(scores))
-    else:
-        scores = value.scores
+    if len(value) > call.encoding_limits.zset_max_listpack_entries:
         position, members = _scan(value.scores, position, options)
+        scores = list(map(value.scores.__getitem__, members))
+    elif options.pattern is None:  # libraries rely on a listpack's order
+        ranks = range(len(value))
+        position = 0
+        members = value.members(ranks)
+        scores = value.scores_at(ranks)
+    else:
+        by_member = dict(value.items())
+        position = 0
+        members = select_matching(options.pattern, list(by_member))
+        scores = list(map(by_member.__getitem__, members))
     if not options.with_values:
         return [b"%d" % position, members]
-    found = members * 2
-    found[::2], found[1::2] = members, format_floats([scores[member] for member in members])
+    found = members * 2  # members and scores alternate
+    found[::2] = members
+    found[1::2] = format_floats(scores)
     return [b"%d" % position, found]
 
 

@@ -32,10 +32,10 @@ def scan(call: Call, cursor: bytes, *args: bytes) -> Reply:
     start = parse_cursor(cursor)
     options = parse_scan_options(args, with_type=True)
     following, keys = call.db.scan(start, options.count)
-    return [b"%d" % following, [*_filter_keys(call.db, keys, options)]]
+    return [b"%d" % following, [*filter_keys(call.db, keys, options)]]
 
 
-def _filter_keys(db: Database, keys: list[bytes], options: ScanOptions) -> list[bytes]:
+def filter_keys(db: Database, keys: list[bytes], options: ScanOptions) -> list[bytes]:
     """The keys that match, are of the type asked for and have not expired."""
     if options.pattern is not None:
         keys = select_matching(options.pattern, keys)
@@ -84,8 +84,13 @@ def keys(call: Call, pattern: bytes) -> Reply:
     merged=Merged.RANDOM,
 )
 def randomkey(call: Call) -> Reply:
-    """A primary deletes the expired keys it picks. On a replica or in a handoff they stay, so it gives up."""
-    db, attempts = call.db, 0
+    """Draw keys until one is not expired.
+
+    A primary deletes the expired keys that it draws. On a replica or in a handoff they stay, so after
+    `RANDOM_KEY_ATTEMPTS` of those, it returns the next key even if that is expired.
+    """
+    db = call.db
+    attempts = 0
     key = db.random_key(call.rng)
     while key is not None and db.peek(key) is None and attempts < RANDOM_KEY_ATTEMPTS:
         attempts += db.stored(key) is not None

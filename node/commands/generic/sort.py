@@ -130,7 +130,7 @@ def _parse(call: Call, args: tuple[bytes, ...], *, may_store: bool) -> _SortOpti
     """Read the options of a command line; CommandError for an unknown, unfinished or forbidden one."""
     request = _SortOptions()
     may_read_every_key = False  # asked once, because it costs a pass over all arguments
-    rest = list(reversed(args[2:]))
+    rest = list(reversed(args[2:]))  # a stack: the next argument is last
     while rest:
         arg = rest.pop().upper()
         if arg in (b"ASC", b"DESC"):
@@ -138,11 +138,13 @@ def _parse(call: Call, args: tuple[bytes, ...], *, may_store: bool) -> _SortOpti
         elif arg == b"ALPHA":
             request.alpha = True
         elif arg == b"LIMIT" and len(rest) >= 2:
-            request.offset, request.count = require_integer(rest.pop()), require_integer(rest.pop())
+            request.offset = require_integer(rest.pop())
+            request.count = require_integer(rest.pop())
         elif arg == b"STORE" and rest and may_store:
             request.destination = rest.pop()
         elif arg == b"BY" and rest and b"*" not in rest[-1]:
-            request.by, request.keep_order = rest.pop(), True
+            request.by = rest.pop()
+            request.keep_order = True
         elif arg in (b"BY", b"GET") and rest:
             may_read_every_key = may_read_every_key or call.may_read_every_key(*args)
             _check_pattern(arg.decode(), rest[-1], call, args[1], may_read_every_key)
@@ -233,6 +235,7 @@ def _sort(call: Call, elements: list[bytes], request: _SortOptions) -> None:
 
 
 def _are_plain_integers(elements: list[bytes]) -> bool:
+    """Whether all elements are short integers in canonical form. One regular expression tests a batch."""
     for start in range(0, len(elements), _BATCH_SIZE):
         part = elements[start : start + _BATCH_SIZE]
         joined = b"," + b",".join(part)
@@ -262,9 +265,11 @@ def _look_up(call: Call, patterns: list[bytes], elements: list[bytes]) -> list[b
 
     A pattern stands for a string, a hash field (`key->field`) or the element itself (`#`). The element
     replaces the first `*`. Any non-empty text after the next `->` is the field.
+    The result has an item for each pattern and the first element, then for the second element, and so on.
     """
     found: list[bytes | None] = [None] * (len(patterns) * len(elements))
-    affixes, names = [], {}
+    affixes = []  # for each pattern with a star, the parts of the key around it
+    names = {}  # for the same patterns, by their position: the hash field, or b""
     for column, pattern in enumerate(patterns):
         before, star, after = pattern.partition(b"*")
         if star:
@@ -292,6 +297,7 @@ def _string(value: Value) -> bytes | None:
 
 
 def _field(call: Call, key: bytes, value: Value | None, name: bytes) -> bytes | None:
+    """Return a field of the key's value, or None if that is no hash, or the field is missing or expired."""
     if isinstance(value, ExpiringHash):
         value = call.db.stored(key)  # the expiry of fields for an earlier element may have replaced it
     if isinstance(value, ExpiringHash):

@@ -9,7 +9,7 @@ from shoal.node.dataset.observers import Change
 
 
 def fields_changed(call: Call, key: bytes, event: str, fields: Sequence[bytes], count: int = 1) -> None:
-    """`Database.changed` for the fields of a hash."""
+    """Record `count` changes to a hash, and tell the observers which fields they concern."""
     call.db.changed(key, event, count)
     if (observers := call.keyspace.observers).writes and fields:
         observers.report(call.db, key, Change.FIELDS_WRITTEN, event, fields)

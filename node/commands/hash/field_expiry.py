@@ -31,8 +31,12 @@ _CONDITION = one_of("condition", token("NX"), token("XX"), token("GT"), token("L
 _CONDITIONS = frozenset([b"NX", b"XX", b"GT", b"LT"])
 _COMPLEXITY = "O(N) for N given fields."
 
-NO_FIELD, NO_EXPIRY = -2, -1
-REFUSED, DONE, DELETED = 0, 1, 2
+# The replies for a single field.
+NO_FIELD = -2
+NO_EXPIRY = -1
+REFUSED = 0
+DONE = 1
+DELETED = 2
 
 # --- setting -------------------------------------------------------------------------------------------
 
@@ -104,7 +108,10 @@ def hpexpireat(call: Call, key: bytes, unix_milliseconds: bytes, *args: bytes) -
 def _expire_fields(
     call: Call, name: str, key: bytes, time: tuple[bytes, int, int], args: Sequence[bytes]
 ) -> list[Reply]:
-    """`time` is (amount, milliseconds per unit, base time in milliseconds)."""
+    """Set the expiry of fields, or delete them if it has passed. Returns a code for each field.
+
+    `time` is (amount, milliseconds per unit, base time in milliseconds).
+    """
     value = call.db.change_hash(key, args)
     at_ms = parse_expiry(*time, name)
     condition, fields = _condition_and_fields(args)
@@ -235,6 +242,7 @@ def _rounded_up(milliseconds: int) -> int:
 def _read_expiries(
     call: Call, key: bytes, args: Sequence[bytes], *, since_ms: int, in_seconds: bool
 ) -> list[Reply]:
+    """Return each field's expiry as the time after `since_ms`, or NO_FIELD, or NO_EXPIRY."""
     value = call.db.read_fields(key)
     fields = fields_of(args)
     if value is None:

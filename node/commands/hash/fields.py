@@ -62,6 +62,7 @@ def hmset(call: Call, key: bytes, *pairs: bytes) -> Reply:
 
 
 def _set_fields(call: Call, name: str, key: bytes, pairs: tuple[bytes, ...]) -> int:
+    """Set alternating fields and values, creating the hash if needed. Returns how many fields are new."""
     if len(pairs) % 2:
         raise CommandError(f"ERR wrong number of arguments for '{name}' command")
     value = call.db.change_hash(key, pairs)
@@ -162,6 +163,7 @@ def hincrby(call: Call, key: bytes, field: bytes, increment: bytes) -> Reply:
     arguments=(key_arg(), Arg("field"), Arg("increment", "double")),
 )
 def hincrbyfloat(call: Call, key: bytes, field: bytes, increment: bytes) -> Reply:
+    """Add as a long double. Replicas get the result, because they may round differently."""
     amount = parse_long_double(increment)
     if amount is None:
         raise CommandError(NOT_A_FLOAT)

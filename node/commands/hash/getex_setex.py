@@ -41,6 +41,7 @@ from shoal.support.lazy_dataclasses import dataclass
     arguments=(key_arg(), EXPIRATION_OR_PERSIST, FIELDS),
 )
 def hgetex(call: Call, key: bytes, *args: bytes) -> Reply:
+    """Return the fields' values, then set or remove their expiry. An expiry in the past deletes them."""
     value = call.db.change_hash(key, args)
     request = _parse_request("hgetex", args, call.now_ms)
     fields = request.words
@@ -127,6 +128,10 @@ def hgetdel(call: Call, key: bytes, *args: bytes) -> Reply:
     ),
 )
 def hsetex(call: Call, key: bytes, *args: bytes) -> Reply:
+    """Set the fields and their expiry. Returns 1, or 0 without any change if a condition fails.
+
+    An expiry in the past deletes the fields again. Replicas get an absolute time, or a plain HSET or HDEL.
+    """
     request = _parse_request("hsetex", args, call.now_ms, with_key_condition=call.emulates_valkey)
     value = call.db.change_hash(key, args)
     pairs = request.words
@@ -167,13 +172,17 @@ def hsetex(call: Call, key: bytes, *args: bytes) -> Reply:
 
 @dataclass(slots=True)
 class _Request:
+    """The parsed arguments of HGETEX or HSETEX."""
+
     words: Sequence[bytes] = ()
     """The fields, in HSETEX each with its value."""
     ends_with_fields: bool = True
+    """False if an option follows the FIELDS list."""
     expiration: bytes = b""
     """The keyword of the option that decides about the fields' TTLs."""
     at_ms: int | None = None
     condition: bytes = b""
+    """FNX or FXX: none of the fields may exist, or all must."""
     key_condition: bytes = b""
     """Valkey's NX or XX."""
 
@@ -183,7 +192,7 @@ def _parse_request(
 ) -> _Request:
     """Parse the options and the FIELDS list of HGETEX or HSETEX, in any order."""
     has_values = name == "hsetex"
-    timeless = b"KEEPTTL" if has_values else b"PERSIST"
+    without_time = b"KEEPTTL" if has_values else b"PERSIST"
     request = _Request()
     at = 0
     while at < len(args):
@@ -204,13 +213,13 @@ def _parse_request(
             if request.key_condition not in (b"", word):
                 raise CommandError(SYNTAX_ERROR)
             request.key_condition = word
-        elif word in TIME_WORDS or word == timeless:
+        elif word in TIME_WORDS or word == without_time:
             if request.expiration:
                 raise CommandError(
-                    b"ERR Only one of EX, PX, EXAT, PXAT or %b arguments can be specified" % timeless
+                    b"ERR Only one of EX, PX, EXAT, PXAT or %b arguments can be specified" % without_time
                 )
             request.expiration = word
-            if word != timeless:
+            if word != without_time:
                 at += 1
                 if at == len(args):
                     raise CommandError("ERR missing expire time")

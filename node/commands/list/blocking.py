@@ -13,6 +13,7 @@ from shoal.node.commands.list.push_pop import (
     pop_elements,
     side_arg,
 )
+from shoal.node.commands.origins import BLOCKING_IN_SCRIPT
 from shoal.node.commands.registry import command
 from shoal.node.commands.spec import Arg, Flag, KeySpec, counted_keys, key_arg
 from shoal.node.commands.timeouts import parse_timeout
@@ -34,6 +35,7 @@ _DOUBLE_SINCE_6_0 = (("6.0.0", "Accepts a fractional `timeout`."),)
     flags=_BLOCKING,
     group="list",
     since="2.0.0",
+    forms=(BLOCKING_IN_SCRIPT,),
     complexity="O(N) for N given keys.",
     summary="Pops the head of the first non-empty list, blocking while all are empty.",
     keys=_KEYS_AND_TIMEOUT,
@@ -50,6 +52,7 @@ def blpop(call: Call, *keys_and_timeout: bytes) -> Reply:
     flags=_BLOCKING,
     group="list",
     since="2.0.0",
+    forms=(BLOCKING_IN_SCRIPT,),
     complexity="O(N) for N given keys.",
     summary="Pops the tail of the first non-empty list, blocking while all are empty.",
     keys=_KEYS_AND_TIMEOUT,
@@ -61,6 +64,7 @@ def brpop(call: Call, *keys_and_timeout: bytes) -> Reply:
 
 
 def _pop(call: Call, keys_and_timeout: tuple[bytes, ...], *, left: bool) -> Reply:
+    """Pop one element for BLPOP or BRPOP, or block. Replicas get an LPOP or RPOP."""
     *keys, timeout = keys_and_timeout
     timeout_ms = parse_timeout(timeout, call.now_ms)
 
@@ -112,6 +116,7 @@ def blmpop(call: Call, timeout: bytes, numkeys: bytes, *rest: bytes) -> Reply:
     flags=Flag.WRITE | Flag.DENYOOM | Flag.BLOCKING,
     group="list",
     since="6.2.0",
+    forms=(BLOCKING_IN_SCRIPT,),
     complexity="O(1)",
     summary="Moves an element between the ends of two lists, blocking while the source is empty.",
     keys=FROM_ONE_TO_ANOTHER,
@@ -126,7 +131,8 @@ def blmpop(call: Call, timeout: bytes, numkeys: bytes, *rest: bytes) -> Reply:
 def blmove(
     call: Call, source: bytes, destination: bytes, wherefrom: bytes, whereto: bytes, timeout: bytes
 ) -> Reply:
-    from_left, to_left = parse_side(wherefrom), parse_side(whereto)
+    from_left = parse_side(wherefrom)
+    to_left = parse_side(whereto)
     timeout_ms = parse_timeout(timeout, call.now_ms)
 
     def take(key: bytes, value: ListValue) -> Reply:
@@ -143,6 +149,7 @@ def blmove(
     flags=Flag.WRITE | Flag.DENYOOM | Flag.BLOCKING,
     group="list",
     since="2.2.0",
+    forms=(BLOCKING_IN_SCRIPT,),
     complexity="O(1)",
     summary="Moves a list's tail to another list's head, blocking while the source is empty.",
     keys=FROM_ONE_TO_ANOTHER,

@@ -45,7 +45,8 @@ def llen(call: Call, key: bytes) -> Reply:
     arguments=_START_STOP,
 )
 def lrange(call: Call, key: bytes, start: bytes, stop: bytes) -> Reply:
-    first, last = require_integer(start), require_integer(stop)
+    first = require_integer(start)
+    last = require_integer(stop)
     value = call.db.read_as(key, ListValue)
     if value is None:
         return []
@@ -65,14 +66,16 @@ def lrange(call: Call, key: bytes, start: bytes, stop: bytes) -> Reply:
     arguments=_START_STOP,
 )
 def ltrim(call: Call, key: bytes, start: bytes, stop: bytes) -> Reply:
-    first, last = require_integer(start), require_integer(stop)
+    first = require_integer(start)
+    last = require_integer(stop)
     value = call.db.change_as(key, ListValue)
     if value is None:
         return OK
     size = value.size
     first, last = _within(size, first, last)
-    if first > last:
-        first, last = size, size - 1
+    if first > last:  # keep nothing
+        first = size
+        last = size - 1
     value.trim(first, last)
     if value.size == size:
         call.db.announce(key, "ltrim")  # as in Redis, although nothing is propagated
@@ -221,7 +224,9 @@ def lpos(call: Call, key: bytes, element: bytes, *options: bytes) -> Reply:
 
 def _parse_lpos(options: tuple[bytes, ...]) -> tuple[int, int | None, int]:
     """RANK (1 if absent), COUNT (None if absent, 0 for all) and MAXLEN (0 for no limit)."""
-    rank, count, max_length = 1, None, 0
+    rank = 1
+    count = None
+    max_length = 0
     for name, text in zip_longest(options[::2], options[1::2]):
         match name.upper() if text is not None else b"":
             case b"RANK":

@@ -160,6 +160,7 @@ def rpop(call: Call, key: bytes, *count: bytes) -> Reply:
 
 
 def _pop(call: Call, name: str, key: bytes, count: tuple[bytes, ...], *, left: bool) -> Reply:
+    """Run LPOP or RPOP. `count` holds the arguments after the key: without any, the reply is one element."""
     if count:
         return _pop_several(call, name, key, count, left=left)
     value = call.db.change_as(key, ListValue)
@@ -187,6 +188,7 @@ def pop_elements(call: Call, key: bytes, value: ListValue, count: int, *, left: 
 
 
 def _popped(call: Call, key: bytes, value: ListValue, elements: Sequence[bytes], *, left: bool) -> None:
+    """Record a pop: report the elements for `at-least-once-pops`, and delete the list if it is empty."""
     call.hand_out(key, elements, left=left)
     call.db.changed(key, "lpop" if left else "rpop", len(elements))
     if not value.size:

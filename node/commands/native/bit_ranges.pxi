@@ -7,7 +7,8 @@ from libc.string cimport memcpy, memset
 from shoal.node.commands.native.call cimport (
     DECLINED, DONE, FAILED, MAX_REPLY_BYTES, NativeCall, Outcome, handler
 )
-from shoal.node.commands.native.string_views cimport is_valid_bit, view_string
+from shoal.node.commands.native.string_views cimport is_valid_bit, recount_string, view_string
+from shoal.node.dataset.native.key_entry cimport NO_EXPIRY, Entry, expiry_of, is_due, object_of
 from shoal.node.resp.native.buffer cimport Slice, is_keyword, literal, parse_integer
 from shoal.node.resp.native.writer cimport write_array, write_bulk, write_integer, write_null
 
@@ -277,36 +278,71 @@ cdef Outcome bitfield_ro(NativeCall call) except FAILED:
 
 
 cdef Outcome _run_fields(NativeCall call, bint may_write) except FAILED:
-    """Handles writes that lie inside the string. A read finds zeros after its end."""
+    """A read finds zeros after the end of the string."""
     cdef Field[MAX_FIELDS] fields
     cdef int index, count = _parse_fields(call, fields)
-    cdef bint writes = False
+    cdef int64_t written_bits = 0
     cdef Slice text
-    if not count or not call.look_up(1) or not view_string(call.place.entry, &text):
+    if not count:
         return DECLINED
     for index in range(count):
-        writes |= fields[index].action != GET
-        if fields[index].action != GET and fields[index].offset + fields[index].width > text.size * 8:
-            return DECLINED
         if not is_valid_bit(call, fields[index].offset):
             return DECLINED
-    if writes and not (may_write and type(call.find_for_change()) is bytearray):
+        if fields[index].action != GET:
+            written_bits = max(written_bits, fields[index].offset + fields[index].width)
+    if written_bits:
+        return _write_fields(call, fields, count, (written_bits + 7) >> 3) if may_write else DECLINED
+    if not call.look_up(1) or not view_string(call.place.entry, &text):
         return DECLINED
-    write_array(&call.reply, count)
-    cdef int written = 0
-    for index in range(count):
-        written += _run_field(call, text, fields + index)
-    if writes:
-        call.changed("setbit", written)
-        call.count_growth(0)
-        call.touch()
-    else:
-        call.count_read()
+    _reply_with_fields(call, text, fields, count, False)
+    call.count_read()
     return DONE
 
 
-cdef bint _run_field(NativeCall call, Slice text, const Field* field) except -1:
-    """Returns whether the field has changed. Values count from the least one, so that no sum overflows."""
+cdef Outcome _write_fields(NativeCall call, const Field* fields, int count, int64_t size) except FAILED:
+    """The string becomes a `bytearray` of at least `size` bytes."""
+    cdef Slice text
+    if not call.look_up_for_change(1) or not view_string(call.place.entry, &text):
+        return DECLINED
+    cdef Entry* old = call.place.entry
+    cdef bint is_mutable = old is not NULL and old.has_object and type(<object>object_of(old)) is bytearray
+    cdef int64_t growth = max(size - text.size, 0)
+    if growth > MAX_REPLY_BYTES:
+        return DECLINED
+    if is_mutable:
+        value = <object>object_of(old)
+        if call.held_values and id(value) in call.held_values:
+            return DECLINED
+    elif text.size > MAX_REPLY_BYTES or (old is not NULL and is_due(old, call.now_ms)):
+        return DECLINED
+    else:
+        value = PyByteArray_FromStringAndSize(text.data, text.size)
+    if growth:
+        value.extend(bytes(growth))
+    text = Slice(PyByteArray_AS_STRING(value), text.size + growth)
+    cdef int written = _reply_with_fields(call, text, fields, count, growth > 0)
+    if is_mutable:
+        recount_string(call, <bytearray>value, growth > 0)
+        call.touch()
+    else:
+        call.store_value(value, NO_EXPIRY if old is NULL else expiry_of(old))
+    call.changed("setbit", written or growth > 0)
+    return DONE
+
+
+cdef int _reply_with_fields(
+    NativeCall call, Slice text, const Field* fields, int count, bint has_grown
+) except -1:
+    """Run the operations, and return how many count as changes."""
+    cdef int index, written = 0
+    write_array(&call.reply, count)
+    for index in range(count):
+        written += _run_field(call, text, fields + index, has_grown)
+    return written
+
+
+cdef bint _run_field(NativeCall call, Slice text, const Field* field, bint has_grown) except -1:
+    """Returns whether it counts as a change. Values count from the least one, so that no sum overflows."""
     cdef uint64_t top = UINT64_MAX >> WORD_BITS - field.width, zero = top // 2 + 1 if field.is_signed else 0
     cdef uint64_t old = 0, operand = <uint64_t>field.operand
     cdef char* data = <char*>text.data
@@ -325,7 +361,7 @@ cdef bint _run_field(NativeCall call, Slice text, const Field* field) except -1:
         if (new ^ old) >> field.width - 1 - at & 1:
             data[field.offset + at >> 3] ^= 0x80 >> (field.offset + at & 7)
     write_integer(&call.reply, <int64_t>((new if field.action == INCRBY else old) - zero))
-    return new != old
+    return new != old or (has_grown and field.action != GET)
 
 
 HANDLERS |= {

@@ -1,6 +1,6 @@
-# Finds consumer groups, and propagates their changes. The reference is `stream/deliveries.py`.
+# Finds consumer groups and their consumers, and propagates changes. The reference is `stream/deliveries.py`.
 
-from shoal.node.commands.native.call cimport NativeCall
+from shoal.node.commands.native.call cimport MAX_REPLY_BYTES, NativeCall
 from shoal.node.commands.native.stream_ids cimport write_id
 from shoal.node.dataset.native.stream_group_loops cimport PendingEntry, PendingLists
 from shoal.node.dataset.native.stream_loops cimport StreamEntries
@@ -52,3 +52,15 @@ cdef inline int propagate_group(NativeCall call, Slice group_name, PendingLists 
     write_id(out, group.last_id)
     write_bulk(out, literal(b"ENTRIESREAD"))
     return write_bulk_integer(out, -1 if group.entries_read is None else group.entries_read)
+
+
+cdef inline list members_of(PendingLists group):
+    """Return the `Membership` of each consumer, by name. None means too many for a compiled reply."""
+    cdef list chunks = group.consumers._members._chunks
+    if len(chunks) != 1:
+        return None if chunks else []
+    names, members = <tuple>chunks[0]
+    cdef Py_ssize_t name_bytes = 0
+    for name in <list>names:
+        name_bytes += len(<bytes>name)
+    return members if name_bytes <= MAX_REPLY_BYTES else None

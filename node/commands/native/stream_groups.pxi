@@ -1,18 +1,20 @@
-"""XACK, XACKDEL, XNACK, the list of XPENDING, and XGROUP SETID as a primary sends it after each delivery."""
+"""XACK, XACKDEL, XNACK, XPENDING, and XGROUP SETID as a primary sends it."""
 
 from libc.stdint cimport INT64_MAX, int64_t
 
 from shoal.node.commands.native.call cimport (
     DECLINED, DONE, FAILED, MAX_ELEMENTS, MAX_REPLY_BYTES, NativeCall, Outcome, handler
 )
-from shoal.node.commands.native.stream_deliveries cimport begin_command, group_in
+from shoal.node.commands.native.stream_deliveries cimport begin_command, group_in, members_of
 from shoal.node.commands.native.stream_entries cimport insert_header
 from shoal.node.commands.native.stream_ids cimport parse_bound, parse_id, parse_ids, write_id
 from shoal.node.dataset.native.chunk_loops cimport SortedChunks
-from shoal.node.dataset.native.stream_group_loops cimport PendingEntry, PendingLists
+from shoal.node.dataset.native.stream_group_loops cimport Membership, PendingEntry, PendingLists
 from shoal.node.dataset.native.stream_loops cimport StreamEntries
 from shoal.node.resp.native.buffer cimport Buffer, is_keyword, parse_integer, slice_of, to_bytes
-from shoal.node.resp.native.writer cimport write_array, write_bulk, write_integer, write_ok
+from shoal.node.resp.native.writer cimport (
+    write_array, write_bulk, write_bulk_integer, write_integer, write_null, write_null_array, write_ok
+)
 
 from shoal.node.commands.stream.deletions import DELETED, NOT_FOUND, STILL_REFERENCED
 from shoal.node.dataset.expiry.newer_streams import list_stream
@@ -132,6 +134,8 @@ cdef Outcome xnack(NativeCall call) except FAILED:
 
 
 cdef Outcome xpending(NativeCall call) except FAILED:
+    if call.argc == 3:
+        return _summarize_pending(call)
     cdef int64_t count, idle_ms = 0
     cdef int start_at = 5 if call.argc > 3 and is_keyword(call.argv[3], b"idle") else 3
     if not 3 <= call.argc - start_at <= 4 or not parse_integer(call.argv[start_at + 2], &count):
@@ -148,6 +152,36 @@ cdef Outcome xpending(NativeCall call) except FAILED:
         return DECLINED
     call.count_read()
     return DONE
+
+
+cdef Outcome _summarize_pending(NativeCall call) except FAILED:
+    cdef PendingLists group = group_in(call.find(), call.argv[2])
+    if group is None or (members := members_of(group)) is None:
+        return DECLINED
+    write_array(&call.reply, 4)
+    write_integer(&call.reply, group.pending._length)
+    if group.pending._length:
+        write_id(&call.reply, group.pending._chunks[0][0][0])
+        write_id(&call.reply, group.pending._last_keys[-1])
+        _write_pending_counts(&call.reply, members)
+    else:
+        write_null(&call.reply, call.resp)
+        write_null(&call.reply, call.resp)
+        write_null_array(&call.reply, call.resp)
+    call.count_read()
+    return DONE
+
+
+cdef int _write_pending_counts(Buffer* out, list members) except -1:
+    cdef Py_ssize_t written = 0, array_at = out.size
+    cdef Membership member
+    for member in members:
+        if member.consumer.pending._length:
+            write_array(out, 2)
+            write_bulk(out, slice_of(<bytes?>member.consumer.name))
+            write_bulk_integer(out, member.consumer.pending._length)
+            written += 1
+    insert_header(out, array_at, c'*', written)
 
 
 cdef bint _write_pending(

@@ -165,7 +165,10 @@ def intersection(sets: Sequence[SetValue]) -> Iterator[bytes]:
 
 
 def _also_in_all(members: Iterator[bytes], sets: Sequence[SetValue]) -> Iterator[bytes]:
-    """Filters a part at a time. A chain of lazy filters, one for each set, could overflow the C stack."""
+    """Yield the members that are in all these sets.
+
+    It filters a batch at a time. A chain of lazy filters, one for each set, could overflow the C stack.
+    """
     while part := list(islice(members, _PART)):
         for other in sets:
             if not (part := list(filter(other.__contains__, part))):
@@ -174,7 +177,10 @@ def _also_in_all(members: Iterator[bytes], sets: Sequence[SetValue]) -> Iterator
 
 
 def iter_difference(sets: Sequence[SetValue]) -> Iterator[bytes]:
-    """Yield the difference. Probing compiled sets beats iterating over them, unless most are small."""
+    """Iterate over the members of the first set that are in no other.
+
+    Probing compiled sets for each member is faster than `difference`, unless most of them are small.
+    """
     first, *others = sets
     if not (IS_COMPILED and 0 < len(first) * len(others) <= 2 * sum(map(len, sets))):
         return in_parts(difference(sets))

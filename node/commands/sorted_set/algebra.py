@@ -60,7 +60,8 @@ def parse_combination(
     request = Combination([_read_source(call, key) for key in rest[:size]], [1.0] * size)
     position = size
     while position < len(rest):
-        arg, left = rest[position].upper(), len(rest) - position - 1
+        arg = rest[position].upper()
+        left = len(rest) - position - 1
         if arg not in options:
             raise CommandError(SYNTAX_ERROR)
         if arg == b"WITHSCORES":
@@ -82,6 +83,7 @@ def parse_combination(
 
 
 def _read_source(call: Call, key: bytes) -> Source:
+    """Read a sorted set or a set. A missing key gives an empty one."""
     value = call.db.read(key)
     if value is None:
         return _EMPTY
@@ -195,7 +197,10 @@ def zintercard(call: Call, numkeys: bytes, *rest: bytes) -> Reply:
 
 
 def _store(call: Call, key: bytes, result: SortedSet, request: Combination, event: str) -> int:
-    """Replicas get the result of AGGREGATE COUNT, which servers before Redis 8.8 lack."""
+    """Store a union or an intersection, and return its size.
+
+    With AGGREGATE COUNT, replicas get the result as ZADDs, because servers before Redis 8.8 lack that option.
+    """
     result = as_stored(call, result)
     if request.aggregate == COUNT and call.keyspace.is_propagating:
         call.propagate(b"DEL", key)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from shoal.node.commands.blocking_pops import take_or_wait
 from shoal.node.commands.call import Call
 from shoal.node.commands.counts import parse_multiple_pop, parse_pop_count
+from shoal.node.commands.origins import BLOCKING_IN_SCRIPT
 from shoal.node.commands.registry import command
 from shoal.node.commands.sorted_set.pops import POP, WHERE, parse_end, pop_members
 from shoal.node.commands.spec import Arg, Flag, KeySpec, counted_keys, key_arg
@@ -24,6 +25,7 @@ _DOUBLE_SINCE_6_0 = (("6.0.0", "Accepts a fractional `timeout`."),)
     flags=_FLAGS,
     group="sorted-set",
     since="5.0.0",
+    forms=(BLOCKING_IN_SCRIPT,),
     complexity="O(log(N)) for a sorted set of N members.",
     summary="Pops the minimum of the first non-empty sorted set, blocking while all are empty.",
     keys=_KEYS_AND_TIMEOUT,
@@ -40,6 +42,7 @@ def bzpopmin(call: Call, *keys_and_timeout: bytes) -> Reply:
     flags=_FLAGS,
     group="sorted-set",
     since="5.0.0",
+    forms=(BLOCKING_IN_SCRIPT,),
     complexity="O(log(N)) for a sorted set of N members.",
     summary="Pops the maximum of the first non-empty sorted set, blocking while all are empty.",
     keys=_KEYS_AND_TIMEOUT,
@@ -51,6 +54,7 @@ def bzpopmax(call: Call, *keys_and_timeout: bytes) -> Reply:
 
 
 def _pop(call: Call, keys_and_timeout: tuple[bytes, ...], *, highest: bool) -> Reply:
+    """Pop one member for BZPOPMIN or BZPOPMAX, or block. Replicas get a ZPOPMIN or ZPOPMAX."""
     *keys, timeout = keys_and_timeout
     timeout_ms = parse_timeout(timeout, call.now_ms)
 

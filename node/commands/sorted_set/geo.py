@@ -61,7 +61,7 @@ def parse_unit(word: bytes) -> float:
 
 
 def show_distance(length: float) -> bytes:
-    """Four decimals are enough for kilometers too."""
+    """Format a distance with four decimals, which is enough for kilometers too."""
     whole, decimals = divmod(round(length * 10_000), 10_000)
     return b"%d.%04d" % (whole, decimals)
 
@@ -98,7 +98,7 @@ def show_place(place: Place) -> Reply:
     history=(("6.2.0", "Accepts `CH`, `NX` and `XX`."),),
 )
 def geoadd(call: Call, key: bytes, *args: bytes) -> Reply:
-    """Propagated as ZADD."""
+    """Run a ZADD with the geohashes as scores. That is also what replicas get."""
     options = tuple(takewhile(lambda arg: arg.upper() in _ADD_OPTIONS, args))
     triples = args[len(options) :]
     if len(triples) % 3 or {b"NX", b"XX"} <= {option.upper() for option in options}:

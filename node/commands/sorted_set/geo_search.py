@@ -89,6 +89,7 @@ _STORE_OPTIONS = (
 
 
 def _units_of_shapes(arguments: Sequence[bytes]) -> list[bytes]:
+    """Return the words that stand where BYRADIUS and BYBOX have their unit."""
     keywords = [word.upper() for word in arguments]
     after_radius = [unit for word, unit in zip(keywords, arguments[2:], strict=False) if word == b"BYRADIUS"]
     after_box = [unit for word, unit in zip(keywords, arguments[3:], strict=False) if word == b"BYBOX"]
@@ -189,6 +190,7 @@ _AROUND_MEMBER = (key_arg(), Arg("member"), *_RADIUS)
 
 
 def _keys_from(first_option: int) -> tuple[KeySpec, ...]:
+    """Return the key specifications of a GEORADIUS command: the source, and the keys of its two stores."""
     stores = [
         KeySpec(_STORE, first_option, keyword=arg, search=partial(_last_after, arg, first_option))
         for arg in (b"STORE", b"STOREDIST")
@@ -304,6 +306,7 @@ def _around_place(
     args: tuple[bytes, ...],
     options: Options,
 ) -> Reply:
+    """Run GEORADIUS. `place` is the longitude and latitude, and `radius` the length and its unit."""
     value = call.db.read_as(key, SortedSet)
     search = Search("georadius", parse_place(*place), has_center=True)
     _parse_radius(search, radius)
@@ -319,6 +322,7 @@ def _around_member(
     args: tuple[bytes, ...],
     options: Options,
 ) -> Reply:
+    """Run GEORADIUSBYMEMBER. `radius` is the length and its unit, and is not checked for a missing key."""
     value = call.db.read_as(key, SortedSet)
     search = Search("georadius", has_center=True, radius=0.0)
     if value is not None:
@@ -348,7 +352,8 @@ def _with_polygon(call: Call, options: Options) -> Options:
 def _parse(search: Search, value: SortedSet | None, args: tuple[bytes, ...], options: Options) -> None:
     """Parse the options in order. An invalid option is reported before a missing one."""
     at = 0
-    from_member = from_place = False
+    from_member = False
+    from_place = False
     while at < len(args):
         arg = args[at].upper()
         size = options.get(arg)
@@ -378,6 +383,7 @@ def _parse(search: Search, value: SortedSet | None, args: tuple[bytes, ...], opt
 
 
 def _parse_part(search: Search, arg: bytes, rest: Sequence[bytes]) -> None:
+    """Apply one option that concerns the result instead of the area. `rest` has its operands."""
     match arg:
         case b"WITHDIST":
             search.with_distance = True
@@ -427,6 +433,7 @@ def _parse_polygon(search: Search, count: bytes, *args: bytes) -> int:
 
 
 def _check(search: Search) -> None:
+    """Raise CommandError if the options contradict each other, or the center or the shape is missing."""
     has_parts = search.with_distance or search.with_score or search.with_place
     if search.destination is not None and has_parts:
         what = "GEOSEARCHSTORE" if search.name == "geosearchstore" else "STORE option in GEORADIUS"
@@ -479,6 +486,7 @@ def _inside(search: Search, value: SortedSet, limit: int) -> list[Found]:
 
 
 def _format_match(search: Search, member: bytes, score: float, meters: float) -> Reply:
+    """Return a member's item in the reply: its name, or an array if any WITH option is given."""
     parts: list[Reply] = [member]
     if search.with_distance:
         parts.append(show_distance(meters / search.unit))

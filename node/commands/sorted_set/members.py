@@ -49,7 +49,7 @@ _ADD_OPTIONS = frozenset({b"NX", b"XX", b"GT", b"LT", b"CH", b"INCR"})
     ),
 )
 def zadd(call: Call, key: bytes, first: bytes, second: bytes, *more: bytes) -> Reply:
-    """The common case, one member without options, has a fast path."""
+    """Run ZADD. The common case, one member without options, has a fast path: `first` is then its score."""
     if more or (score := parse_float(first)) is None:
         return _add_with_options(call, key, (first, second, *more))
     db = call.db
@@ -57,6 +57,7 @@ def zadd(call: Call, key: bytes, first: bytes, second: bytes, *more: bytes) -> R
     if value is None:
         value = SortedSet()
         db.set(key, value)
+    # A score of -0 loses its sign in a small set. `add` returns None if the score is unchanged.
     is_new = value.add(second, score or stored_zero(call, value, second, score))
     if is_new is None:
         return 0
@@ -83,6 +84,7 @@ def _add_with_options(call: Call, key: bytes, args: tuple[bytes, ...]) -> Reply:
 
 
 def _check_add_options(options: Collection[bytes], args_left: int) -> None:
+    """Raise CommandError unless the options fit each other, and the `args_left` after them are pairs."""
     if not args_left or args_left % 2:
         raise CommandError(SYNTAX_ERROR)
     if not options:
@@ -98,9 +100,13 @@ def _check_add_options(options: Collection[bytes], args_left: int) -> None:
 def _add(
     call: Call, key: bytes, options: Collection[bytes], additions: list[tuple[float, bytes]]
 ) -> tuple[int, int, float | None]:
-    """Return the numbers of added and updated members, and the last score that was accepted."""
+    """Apply the pairs of score and member that the options allow. The key is created only for such a pair.
+
+    Returns the numbers of added and updated members, and the last score that was accepted.
+    """
     value = call.db.change_as(key, SortedSet)
-    added = updated = 0
+    added = 0
+    updated = 0
     accepted: float | None = None
     for score, member in additions:
         old = None if value is None else value.scores.get(member)
@@ -276,6 +282,7 @@ def zrevrank(call: Call, key: bytes, member: bytes, *options: bytes) -> Reply:
 def _rank(
     call: Call, name: str, key: bytes, member: bytes, options: tuple[bytes, ...], *, from_top: bool
 ) -> Reply:
+    """Run ZRANK, or with `from_top` ZREVRANK. The only option is WITHSCORE."""
     if len(options) > 1:
         raise CommandError(f"ERR wrong number of arguments for '{name}' command")
     if options and options[0].upper() != b"WITHSCORE":

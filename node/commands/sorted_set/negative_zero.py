@@ -12,14 +12,14 @@ _ZERO = ScoreRange(0.0, 0.0)
 
 
 def stored_zero(call: Call, value: SortedSet, member: bytes, zero: float) -> float:
-    """The score to store for a member that is given 0 or -0."""
+    """Return the score to store for a member that is given 0 or -0. A small set drops the sign."""
     if copysign(1, zero) > 0 or len(value) > call.encoding_limits.zset_max_listpack_entries:
         return zero
     return 0.0 if _fits_listpack(call, {member, *value.scores}) else zero
 
 
 def as_stored(call: Call, result: SortedSet) -> SortedSet:
-    """The sorted set to store for the result of a command."""
+    """Return the sorted set to store for the result of a command. In a small one, -0 becomes 0."""
     if len(result) > call.encoding_limits.zset_max_listpack_entries or not result.ranks_of_scores(_ZERO):
         return result
     if not _fits_listpack(call, result.scores):

@@ -64,7 +64,8 @@ def zlexcount(call: Call, key: bytes, low: bytes, high: bytes) -> Reply:
     arguments=(key_arg(), Arg("start", "integer"), Arg("stop", "integer")),
 )
 def zremrangebyrank(call: Call, key: bytes, start: bytes, stop: bytes) -> Reply:
-    first, last = require_integer(start), require_integer(stop)
+    first = require_integer(start)
+    last = require_integer(stop)
     return _remove(call, key, "zremrangebyrank", lambda value: value.ranks_between(first, last))
 
 
@@ -101,6 +102,7 @@ def zremrangebylex(call: Call, key: bytes, low: bytes, high: bytes) -> Reply:
 
 
 def _remove(call: Call, key: bytes, event: str, ranks_in: Callable[[SortedSet], range]) -> int:
+    """Remove the ranks that `ranks_in` finds in the key's sorted set, and return how many."""
     value = call.db.change_as(key, SortedSet)
     if value is None:
         return 0

@@ -44,6 +44,7 @@ class RangeQuery(NamedTuple):
         return ranks if self.limit < 0 else ranks[: self.limit]
 
     def _ranks(self, value: SortedSet) -> range:
+        """Return the ascending ranks between the ends. With REV, given ranks count from the highest."""
         ends = self.ends
         if isinstance(ends, ScoreRange):
             return value.ranks_of_scores(ends)
@@ -67,13 +68,17 @@ def parse_query(
 
     `by` and `reverse` are implied by the command's name. None leaves them to the options.
     """
-    offset, limit, with_scores, position = 0, -1, False, 0
+    offset = 0
+    limit = -1
+    with_scores = False
+    position = 0
     while position < len(options):
         arg = options[position].upper()
         if arg == b"WITHSCORES" and not storing:
             with_scores = True
         elif arg == b"LIMIT" and position + 2 < len(options):
-            offset, limit = require_integer(options[position + 1]), require_integer(options[position + 2])
+            offset = require_integer(options[position + 1])
+            limit = require_integer(options[position + 2])
             position += 2
         elif arg == b"REV" and reverse is None:
             reverse = True
@@ -82,7 +87,8 @@ def parse_query(
         else:
             raise CommandError(SYNTAX_ERROR)
         position += 1
-    by, reverse = by or By.RANK, bool(reverse)
+    by = by or By.RANK
+    reverse = bool(reverse)
     if by is By.RANK:
         if limit != -1:
             raise CommandError(
@@ -102,7 +108,8 @@ def _parse_ranks(start: bytes, stop: bytes) -> tuple[int, int]:
 
 def parse_score_range(low: bytes, high: bytes) -> ScoreRange:
     """Parse two scores. A leading `(` makes a bound exclusive."""
-    low_open, high_open = low[:1] == b"(", high[:1] == b"("
+    low_open = low[:1] == b"("
+    high_open = high[:1] == b"("
     lowest = parse_range_end(low[1:] if low_open else low)
     highest = parse_range_end(high[1:] if high_open else high)
     if lowest is None or highest is None:
@@ -112,7 +119,8 @@ def parse_score_range(low: bytes, high: bytes) -> ScoreRange:
 
 def parse_lex_range(low: bytes, high: bytes) -> LexRange:
     """Parse two bounds: `[member` is inclusive, `(member` exclusive, and `-` and `+` are infinite."""
-    lowest, highest = _parse_lex_end(low), _parse_lex_end(high)
+    lowest = _parse_lex_end(low)
+    highest = _parse_lex_end(high)
     return LexRange(lowest, highest, nothing=low == b"+" or high == b"-")
 
 

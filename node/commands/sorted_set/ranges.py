@@ -42,7 +42,8 @@ def _read(call: Call, key: bytes, query: RangeQuery) -> Reply:
 
 def _read_by_rank(call: Call, key: bytes, start: bytes, stop: bytes, *, reverse: bool = False) -> Reply:
     """A fast path of `_read` for a rank range without options."""
-    first, last = require_integer(start), require_integer(stop)
+    first = require_integer(start)
+    last = require_integer(stop)
     value = call.db.read_as(key, SortedSet)
     if value is None:
         return []

@@ -54,6 +54,7 @@ AUTOMATIC = NewId()
 
 
 def parse_new_id(text: bytes) -> NewId:
+    """Parse the id of XADD: `*`, `ms-*`, `ms` or `ms-seq`."""
     if text == b"*":
         return AUTOMATIC
     milliseconds, _, sequence = text.partition(b"-")
@@ -152,9 +153,11 @@ class TrimOptions:
 def parse_trim_options(words: Sequence[bytes], *, for_xadd: bool) -> TrimOptions:
     """Parse the options before XADD's id, or all arguments of XTRIM."""
     options = TrimOptions()
-    position, has_policy = 0, False
+    position = 0
+    has_policy = False
     while position < len(words):
-        word, has_more = words[position].upper(), position + 1 < len(words)
+        word = words[position].upper()
+        has_more = position + 1 < len(words)
         if word in (b"MAXLEN", b"MINID") and has_more:
             position = _parse_strategy(options, words, position)
         elif word == b"LIMIT" and has_more:
@@ -163,7 +166,8 @@ def parse_trim_options(words: Sequence[bytes], *, for_xadd: bool) -> TrimOptions
             if options.limit < 0:
                 raise CommandError("ERR The LIMIT argument must be >= 0.")
         elif word in POLICIES and not has_policy:
-            options.policy, has_policy = word, True
+            options.policy = word
+            has_policy = True
             options.newer_at += (position,)
         elif word == b"NOMKSTREAM" and for_xadd:
             options.create = False
@@ -191,12 +195,14 @@ def check_trim_strategy(options: TrimOptions, *, needed: bool) -> None:
 
 
 def _parse_producer(options: TrimOptions, option: bytes, name: bytes, message: bytes | None = None) -> None:
+    """Check and store the operands of IDMP, or of IDMPAUTO, which has no `message`."""
     if options.producer:
         raise CommandError("ERR syntax error, IDMP/IDMPAUTO specified multiple times")
     if not name or message == b"":
         missing = b"idempotent" if name else b"producer"
         raise CommandError(b"ERR syntax error, %b requires a non-empty %b ID" % (option, missing))
-    options.producer, options.message = name, message or b""
+    options.producer = name
+    options.message = message or b""
 
 
 def _parse_strategy(options: TrimOptions, args: Sequence[bytes], position: int) -> int:
@@ -214,5 +220,6 @@ def _parse_strategy(options: TrimOptions, args: Sequence[bytes], position: int) 
         options.max_length = require_integer(args[position])
         if options.max_length < 0:
             raise CommandError("ERR The MAXLEN argument must be >= 0.")
-    options.strategy, options.threshold_at = strategy, position
+    options.strategy = strategy
+    options.threshold_at = position
     return position

@@ -51,6 +51,7 @@ class _Claim:
     just_ids: bool = False
     consumer: Consumer = field(init=False)
     is_new: bool = field(init=False)
+    """Whether this command has created the consumer."""
 
     def __post_init__(self) -> None:
         self.is_new = self.consumer_name not in self.group.consumers
@@ -62,7 +63,10 @@ class _Claim:
             propagate_consumer(self.call, self.key, self.group_name, self.consumer)
 
     def restore_idle_time(self) -> None:
-        """Backdate the consumer to the claim's TIME. See `persistence/stream_commands.py`."""
+        """Backdate the consumer to the claim's TIME, and propagate that.
+
+        An XCLAIM of the id 0-0 restores a consumer's idle time. See `persistence/stream_commands.py`.
+        """
         self.consumer.seen_ms = self.consumer.active_ms = self.delivered_ms
         self.call.db.changed_unwatched(self.key)
         names = self.key, self.group_name, self.consumer_name
@@ -125,6 +129,10 @@ class _Claim:
     tips=("nondeterministic_output",),
 )
 def xclaim(call: Call, key: bytes, name: bytes, consumer: bytes, min_idle_ms: bytes, *args: bytes) -> Reply:
+    """Claim the given entries that are idle long enough, or with FORCE, also those that are not pending.
+
+    A pending entry that was deleted from the stream is removed instead. Replicas get each result.
+    """
     stream = call.db.change_as(key, Stream)
     group = find_group(stream, key, name)
     assert stream is not None
@@ -132,7 +140,8 @@ def xclaim(call: Call, key: bytes, name: bytes, consumer: bytes, min_idle_ms: by
     ids = _leading_ids(args)
     options = _parse_claim_options(args[len(ids) :], call.now_ms, is_replaying=call.is_replaying)
     claim = _Claim(call, key, stream, name, group, consumer, idle_ms, options.delivered_ms)
-    claim.deliveries, claim.just_ids = options.deliveries, options.just_ids
+    claim.deliveries = options.deliveries
+    claim.just_ids = options.just_ids
     propagate_nothing_else(call)
     if call.is_replaying and ids == [0]:
         claim.restore_idle_time()
@@ -147,6 +156,7 @@ def xclaim(call: Call, key: bytes, name: bytes, consumer: bytes, min_idle_ms: by
                 claim.forget(entry_id)
         elif claim.is_idle(entry_id) if is_pending else options.force:
             claimed.append(claim.take(entry_id))
+    # A propagated XCLAIM carries the group's new last id. Without one, that needs a command of its own.
     if reaches_further and all(each[0] != b"XCLAIM" for each in call.propagated or ()):
         propagate_group(call, key, name, group)
     claim.finish()
@@ -174,6 +184,7 @@ class _ClaimOptions:
 
 
 def _parse_claim_options(args: tuple[bytes, ...], now_ms: int, *, is_replaying: bool) -> _ClaimOptions:
+    """Parse the options after the ids. An IDLE or TIME that gives a negative or future time means now."""
     options = _ClaimOptions(now_ms)
     delivered_ms = -1
     rest = iter(args)
@@ -229,6 +240,7 @@ _OPTIONS_WITH_VALUE = frozenset({b"IDLE", b"TIME", b"RETRYCOUNT", b"LASTID"})
 def xautoclaim(
     call: Call, key: bytes, name: bytes, consumer: bytes, min_idle_ms: bytes, start: bytes, *args: bytes
 ) -> Reply:
+    """Claim idle entries from `start` on. Returns the next cursor, those entries, and the deleted ids."""
     idle_ms = max(require_integer(min_idle_ms, "ERR Invalid min-idle-time argument for XAUTOCLAIM"), 0)
     first = parse_range_start(start)
     count, just_ids = _parse_autoclaim_options(args)
@@ -256,8 +268,9 @@ def xautoclaim(
 
 
 def _parse_autoclaim_options(args: tuple[bytes, ...]) -> tuple[int, bool]:
-    """COUNT and JUSTID."""
-    count, just_ids = DEFAULT_AUTOCLAIM_COUNT, False
+    """Parse COUNT and JUSTID."""
+    count = DEFAULT_AUTOCLAIM_COUNT
+    just_ids = False
     rest = iter(args)
     for arg in rest:
         option = arg.upper()

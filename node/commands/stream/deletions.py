@@ -22,7 +22,10 @@ from shoal.node.dataset.types.stream_ids import format_id, parse_strict_id
 from shoal.node.dataset.types.streams import Stream
 from shoal.node.resp.replies import CommandError, Reply
 
-NOT_FOUND, DELETED, STILL_REFERENCED = -1, 1, 2
+# The replies for a single id.
+NOT_FOUND = -1
+DELETED = 1
+STILL_REFERENCED = 2
 
 _IDS = block("ids", Arg("numids", "integer"), Arg("id", multiple=True), token="IDS")
 
@@ -58,6 +61,10 @@ def xdelex(call: Call, key: bytes, *args: bytes) -> Reply:
     arguments=(key_arg(), Arg("group"), policy_arg(), _IDS),
 )
 def xackdel(call: Call, key: bytes, name: bytes, *args: bytes) -> Reply:
+    """Acknowledge the ids that are pending in the group, and delete those entries as the policy allows.
+
+    Any other id, and the repeat of an id, gives NOT_FOUND.
+    """
     stream = call.db.change_as(key, Stream)
     policy, texts = _parse(args)
     if stream is None or name not in stream.groups:
@@ -93,7 +100,7 @@ def _delete(call: Call, key: bytes, stream: Stream, ids: Sequence[int], policy: 
 
 
 def _parse(args: Sequence[bytes]) -> tuple[bytes, Sequence[bytes]]:
-    """The policy and the ids, which may come in either order."""
+    """Parse the policy and the list after IDS, which may come in either order."""
     policy: bytes | None = None
     ids: Sequence[bytes] = ()
     position = 0

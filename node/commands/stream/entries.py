@@ -74,7 +74,7 @@ def _find_partial_id(arguments: Sequence[bytes]) -> bytes | None:
     ),
 )
 def xadd(call: Call, key: bytes, id_or_option: bytes, *pairs: bytes) -> Reply:
-    """The common case, `*` without options, has a fast path."""
+    """Run XADD. The common case, `*` without options, has a fast path."""
     if id_or_option != b"*" or len(pairs) % 2:
         return _add_with_options(call, key, (id_or_option, *pairs))
     db = call.db
@@ -91,7 +91,11 @@ def xadd(call: Call, key: bytes, id_or_option: bytes, *pairs: bytes) -> Reply:
 
 
 def _add_with_options(call: Call, key: bytes, args: tuple[bytes, ...]) -> Reply:
-    """XADD with any id and options."""
+    """Run XADD with any id and options.
+
+    With IDMP or IDMPAUTO, a duplicate message adds nothing and returns the id of its first entry. Replicas
+    get an explicit id and an exact trim, and separate commands in place of options that older servers lack.
+    """
     options = NO_TRIMMING if args[0][:1].isdigit() else parse_trim_options(args, for_xadd=True)
     given = parse_new_id(args[options.size]) if options.size < len(args) else AUTOMATIC
     if options.producer and given != AUTOMATIC and not call.is_replaying:
@@ -136,6 +140,7 @@ def _add_with_options(call: Call, key: bytes, args: tuple[bytes, ...]) -> Reply:
 
 
 def _announce_trim(call: Call, key: bytes, dropped: int) -> None:
+    """Emit the event of a trim that has dropped entries. Otherwise only count the memory again."""
     if dropped:
         call.db.announce(key, "xtrim")
     else:
@@ -261,12 +266,13 @@ def xsetid(call: Call, key: bytes, last_id: bytes, *args: bytes) -> Reply:
 
 
 def _parse_setid_options(new_id: int, args: tuple[bytes, ...]) -> tuple[int | None, int]:
-    """ENTRIESADDED, None if it is not given, and MAXDELETEDID, 0 if it is not given."""
+    """Parse ENTRIESADDED, None if it is not given, and MAXDELETEDID, 0 if it is not given."""
     entries_added: int | None = None
     max_deleted_id = 0
     rest = iter(args)
     for arg in rest:
-        name, value = arg.upper(), next(rest, None)
+        name = arg.upper()
+        value = next(rest, None)
         if name == b"ENTRIESADDED" and value is not None:
             entries_added = require_integer(value)
             if entries_added < 0:

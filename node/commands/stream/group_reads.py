@@ -24,14 +24,22 @@ class GroupRead:
     __slots__ = ("_call", "_consumer", "_group", "_is_new", "_key", "_request", "_stream")
 
     def __init__(self, call: Call, request: ReadRequest, key: bytes, stream: Stream) -> None:
-        self._call, self._request, self._key, self._stream = call, request, key, stream
+        self._call = call
+        self._request = request
+        self._key = key
+        self._stream = stream
         self._group = group = stream.groups[request.group]
         self._is_new = request.consumer not in group.consumers
         self._consumer = seen_consumer(call, key, group, request.consumer)
 
     def entries(self, after: int) -> list[Reply] | None:
-        """The entries for the id that the client gave; None if the stream is left out of the reply."""
-        call, request, group = self._call, self._request, self._group
+        """Deliver new entries for `>`, or else the consumer's pending ones after this id.
+
+        Returns None if the stream is left out of the reply.
+        """
+        call = self._call
+        request = self._request
+        group = self._group
         last_id = group.last_id
         found = (self._claimed_and_new() or None) if after == NEW_ENTRIES else self._history(after)
         if self._is_new:
@@ -41,17 +49,21 @@ class GroupRead:
         return found
 
     def _claimed_and_new(self) -> list[Reply]:
-        count, min_idle_ms = self._request.count, self._request.min_idle_ms
+        """Deliver up to COUNT entries. With CLAIM, idle ones come first, and each has two more numbers."""
+        count = self._request.count
+        min_idle_ms = self._request.min_idle_ms
         if min_idle_ms is None:
             return format_entries(self._new(count))
         found = self._claimed(min_idle_ms)
         for entry_id, pairs in self._new(None if count is None else count - len(found)):
-            found.append([format_id(entry_id), pairs, 0, 0])
+            found.append([format_id(entry_id), pairs, 0, 0])  # no idle time, and no earlier delivery
         return found
 
     def _claimed(self, min_idle_ms: int) -> list[Reply]:
         """Claim the longest idle entries. Each comes with its idle time and delivery count up to now."""
-        now_ms, group = self._call.now_ms, self._group
+        now_ms = self._call.now_ms
+        group = self._group
+        # `get` returns None for a pending entry that was deleted from the stream, so it is skipped.
         idle = filter(None, map(self._stream.get, group.by_delivery(until_ms=now_ms - min_idle_ms)))
         found: list[Reply] = []
         for entry_id, pairs in list(islice(idle, self._request.count)):
@@ -61,7 +73,9 @@ class GroupRead:
         return found
 
     def _new(self, count: int | None) -> list[Entry]:
-        stream, group = self._stream, self._group
+        """Deliver up to `count` entries after the group's last id. Without NOACK, they become pending."""
+        stream = self._stream
+        group = self._group
         if stream.last_id <= group.last_id:
             return []
         entries = stream.read(group.last_id + 1, count=count)
@@ -74,6 +88,7 @@ class GroupRead:
         return entries
 
     def _deliver(self, entry_id: int, deliveries: int) -> None:
+        """Make an entry pending for the consumer with this delivery count, and propagate that."""
         call = self._call
         self._consumer.active_ms = now_ms = call.now_ms
         pending = self._group.deliver(entry_id, self._consumer, now_ms)
@@ -82,7 +97,8 @@ class GroupRead:
 
     def _history(self, after: int) -> list[Reply]:
         """Deliver the consumer's pending entries after an id again; a deleted entry has null for fields."""
-        call, consumer = self._call, self._consumer
+        call = self._call
+        consumer = self._consumer
         call.db.changed_unwatched(self._key)
         found: list[Reply] = []
         for entry_id in list(islice(consumer.pending.irange(minimum=after + 1), self._request.count)):

@@ -51,6 +51,7 @@ help_command("XGROUP", since="5.0.0")
     history=(("7.0.0", "Accepts `ENTRIESREAD`."),),
 )
 def xgroup_create(call: Call, key: bytes, name: bytes, last_id: bytes, *args: bytes) -> Reply:
+    """Create a group, and with MKSTREAM also its stream. Only a new stream triggers WATCH."""
     options = _parse_options(call, args, "CREATE")
     stream = call.db.change_as(key, Stream)
     if stream is None and not options.make_stream:
@@ -185,7 +186,10 @@ def _propagate_result(call: Call, group: ConsumerGroup, *subcommand: bytes) -> N
 
 
 def _parse_options(call: Call, args: tuple[bytes, ...], subcommand: str) -> _Options:
+    """Parse ENTRIESREAD, and for CREATE also MKSTREAM. An ENTRIESREAD of -1 means unknown."""
     options = _Options()
+    if not args:
+        return options
     options.has_repeats = len({arg.upper() for arg in args}) < len(args)
     rest = iter(args)
     for arg in rest:

@@ -78,6 +78,7 @@ def xinfo_stream(call: Call, key: bytes, *args: bytes) -> Reply:
 
 
 def _producer_fields(call: Call, stream: Stream) -> dict[bytes, Reply]:
+    """Return the fields of XINFO STREAM on idempotent producers."""
     producers = producers_of(call, stream)
     return {
         b"idmp-duration": producers.duration,
@@ -102,6 +103,7 @@ def _parse_full(args: tuple[bytes, ...]) -> int:
 
 
 def _full_group(stream: Stream, name: bytes, group: ConsumerGroup, count: int | None) -> Reply:
+    """Describe a group for XINFO STREAM FULL. Each list of pending entries has at most `count`."""
     pending: list[Reply] = [
         [format_id(entry_id), entry.consumer.name, entry.delivered_ms, entry.deliveries]
         for entry_id, entry in islice(group.pending.items(), count)
@@ -119,6 +121,7 @@ def _full_group(stream: Stream, name: bytes, group: ConsumerGroup, count: int | 
 
 
 def _full_consumer(consumer: Consumer, count: int | None) -> Reply:
+    """Describe a consumer for XINFO STREAM FULL, with at most `count` of its pending entries."""
     pending: list[Reply] = [
         [format_id(entry_id), entry.delivered_ms, entry.deliveries]
         for entry_id, entry in islice(consumer.pending.items(), count)

@@ -92,14 +92,17 @@ def _parse_filters(args: tuple[bytes, ...]) -> _Filters:
             raise CommandError(SYNTAX_ERROR)
         args = args[2:]
     count = max(require_integer(args[2]), 0)
-    start, end = parse_range_start(args[0]), parse_range_end(args[1])
+    start = parse_range_start(args[0])
+    end = parse_range_end(args[1])
     return _Filters(start, end, count, idle_ms, args[3] if len(args) > 3 else None)
 
 
 def _summary(group: ConsumerGroup) -> Reply:
+    """Return the short form of XPENDING: the count, the first and last id, and each consumer's count."""
     if not group.pending:
         return [0, None, None, NULL_ARRAY]
-    first, last = next(iter(group.pending)), group.pending.last_key
+    first = next(iter(group.pending))
+    last = group.pending.last_key
     consumers: Reply = [
         [consumer.name, b"%d" % len(consumer.pending)] for consumer in group.by_name() if consumer.pending
     ]
@@ -107,6 +110,10 @@ def _summary(group: ConsumerGroup) -> Reply:
 
 
 def _listing(call: Call, group: ConsumerGroup, filters: _Filters) -> Reply:
+    """Return the long form of XPENDING: each entry's id, consumer, idle time and delivery count.
+
+    An entry that XNACK has released passes any IDLE filter, and has an idle time of -1.
+    """
     pending = group.pending
     if filters.consumer is not None:
         consumer = group.consumers.get(filters.consumer)

@@ -30,7 +30,8 @@ from shoal.node.resp.replies import OK, CommandError, Reply
 if TYPE_CHECKING:
     from shoal.node.dataset.types.stream_producer_loops import Producers
 
-_DURATION, _SIZE = b"IDMP-DURATION", b"IDMP-MAXSIZE"
+_DURATION = b"IDMP-DURATION"
+_SIZE = b"IDMP-MAXSIZE"
 _RANGES = {_DURATION: (MAX_DURATION, b"seconds"), _SIZE: (MAX_SIZE, b"entries")}
 
 
@@ -57,7 +58,8 @@ def repeat(call: Call, key: bytes, stream: Stream, name: bytes, message: bytes) 
 
     It is propagated as a command that changes no message, so that a WAIT after it covers the first write.
     """
-    producers, now_ms = stream.producers, 0 if call.is_replaying else call.now_ms
+    producers = stream.producers
+    now_ms = 0 if call.is_replaying else call.now_ms  # at time 0, no message has expired
     if producers is None or (entry_id := producers.find(name, message, now_ms)) is None:
         return None
     producers.duplicates += 1
@@ -92,6 +94,7 @@ def _existing_stream(call: Call, key: bytes) -> Stream:
     arguments=(key_arg(), Arg("pid"), Arg("iid"), Arg("stream-id")),
 )
 def xidmprecord(call: Call, key: bytes, name: bytes, message: bytes, text: bytes) -> Reply:
+    """Record a message. A replayed command skips the checks, and counts a known message as a duplicate."""
     entry_id = parse_strict_id(text)
     if not (name and message):
         raise CommandError(f"ERR {'idempotent' if name else 'producer'} ID must be non-empty")
@@ -126,8 +129,10 @@ def xidmprecord(call: Call, key: bytes, name: bytes, message: bytes, text: bytes
     ),
 )
 def xcfgset(call: Call, key: bytes, *args: bytes) -> Reply:
+    """Set the limits. A change forgets all messages, but keeps the counters."""
     stream = _existing_stream(call, key)
-    given, old = _parse_limits(args), producers_of(call, stream)
+    given = _parse_limits(args)
+    old = producers_of(call, stream)
     limits = given.get(_DURATION, old.duration), given.get(_SIZE, old.max_size)
     if stream.producers is None or limits != (old.duration, old.max_size):
         stream.producers = new = old.emptied()
@@ -141,23 +146,27 @@ def xcfgset(call: Call, key: bytes, *args: bytes) -> Reply:
 
 
 def _free_in_steps(call: Call, producers: Producers) -> None:
+    """Free many messages in the background. That queue takes only values, so an empty stream holds them."""
     holder = Stream()
     holder.producers = producers
     call.keyspace.discarded_values.add([holder], call.keyspace.data_bytes, ())
 
 
 def _parse_limits(args: Sequence[bytes]) -> dict[bytes, int]:
+    """Parse IDMP-DURATION and IDMP-MAXSIZE, and return those that are given by their names."""
     if not args:
         raise CommandError("ERR At least one parameter must be specified")
     given: dict[bytes, int] = {}
     rest = iter(args)
     for arg in rest:
-        name, text = arg.upper(), next(rest, None)
+        name = arg.upper()
+        text = next(rest, None)
         if name not in _RANGES or text is None:
             raise CommandError(SYNTAX_ERROR)
         if name in given:
             raise CommandError(b"ERR %b specified multiple times" % name)
-        given[name], (most, unit) = require_integer(text), _RANGES[name]
+        given[name] = require_integer(text)
+        most, unit = _RANGES[name]
         if not 1 <= given[name] <= most:
             raise CommandError(b"ERR %b must be between 1 and %d %b" % (name, most, unit))
     return given

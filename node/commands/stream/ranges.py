@@ -52,7 +52,9 @@ def xrevrange(call: Call, key: bytes, end: bytes, start: bytes, *args: bytes) ->
 def _range(
     call: Call, key: bytes, start: bytes, end: bytes, args: tuple[bytes, ...], *, backwards: bool
 ) -> Reply:
-    first, last = parse_range_start(start), parse_range_end(end)
+    """Run XRANGE or XREVRANGE. As in Redis, COUNT 0 gives a null array if the stream exists."""
+    first = parse_range_start(start)
+    last = parse_range_end(end)
     count: int | None = None
     rest = iter(args)
     for arg in rest:

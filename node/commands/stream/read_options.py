@@ -35,7 +35,19 @@ class ReadRequest:
     """With CLAIM: pending entries that have been idle this long come before new ones."""
     keys: Sequence[bytes] = ()
     texts: Sequence[bytes] = ()
+    """The id of each key, as it was typed."""
     ids: list[int] = field(default_factory=list)
+    """The same ids, as far as XREAD has resolved them."""
+
+
+def find_block_option(words: Sequence[bytes]) -> bytes | None:
+    """Return the keyword BLOCK if it is among the options. A group or a key may have that name too."""
+    position = 0
+    while position < len(words) and (option := words[position].upper()) in _OPERANDS:
+        if option == b"BLOCK":
+            return option
+        position += 1 + _OPERANDS[option]
+    return None
 
 
 def parse_read(words: Sequence[bytes], command_name: str, now_ms: int) -> ReadRequest:
@@ -44,7 +56,8 @@ def parse_read(words: Sequence[bytes], command_name: str, now_ms: int) -> ReadRe
     is_group = command_name == "XREADGROUP"
     position = 0
     while position < len(words):
-        word, left = words[position].upper(), len(words) - position - 1
+        word = words[position].upper()
+        left = len(words) - position - 1
         if word == b"BLOCK" and left:
             request.block_ms = parse_timeout_ms(words[position + 1], now_ms)
             position += 1
@@ -60,14 +73,16 @@ def parse_read(words: Sequence[bytes], command_name: str, now_ms: int) -> ReadRe
             if left % 2:
                 raise CommandError(_UNBALANCED_FOR_GROUP if is_group else _UNBALANCED)
             middle = position + 1 + left // 2
-            request.keys, request.texts = words[position + 1 : middle], words[middle:]
+            request.keys = words[position + 1 : middle]
+            request.texts = words[middle:]
             if is_group and not request.has_group:
                 raise CommandError("ERR Missing GROUP option for XREADGROUP")
             return request
         elif word == b"GROUP" and left >= 2:
             if not is_group:
                 raise CommandError(_ONLY_FOR_GROUPS.format("GROUP"))
-            request.group, request.consumer = words[position + 1], words[position + 2]
+            request.group = words[position + 1]
+            request.consumer = words[position + 2]
             request.has_group = True
             position += 2
         elif word == b"NOACK":

@@ -13,6 +13,7 @@ from shoal.node.commands.stream.group_reads import GroupRead
 from shoal.node.commands.stream.ranges import format_entries
 from shoal.node.commands.stream.read_options import (
     ReadRequest,
+    find_block_option,
     id_read_last,
     id_to_read_for_group,
     key_positions,
@@ -26,10 +27,17 @@ _COUNT = Arg("count", "integer", token="COUNT", optional=True)
 _BLOCK = Arg("milliseconds", "integer", token="BLOCK", optional=True)
 _STREAMS = block("streams", key_arg(multiple=True), Arg("id", multiple=True), token="STREAMS")
 _KEYS = (KeySpec(KeyUse.RO | KeyUse.ACCESS, 1, last=-1, limit=2, keyword=b"STREAMS", search=key_positions),)
+_NO_BLOCK = "ERR {command} command is not allowed with BLOCK option from scripts"
+_BLOCK_IN_SCRIPT = Form(
+    "BLOCK",
+    Origin(redis="7.4.0", valkey="8.0.0", error=_NO_BLOCK),
+    find_block_option,
+    is_only_in_scripts=True,
+)
 
 
 def _find_last_entry_id(arguments: Sequence[bytes]) -> bytes | None:
-    """The IDs are the second half of what follows STREAMS."""
+    """Return `+` if it is among the IDs, which are the second half of what follows STREAMS."""
     words = [word.upper() for word in arguments]
     streams = words[words.index(b"STREAMS") + 1 :] if b"STREAMS" in words else []
     return b"+" if b"+" in streams[len(streams) // 2 :] else None
@@ -43,6 +51,7 @@ def _find_last_entry_id(arguments: Sequence[bytes]) -> bytes | None:
     since="5.0.0",
     forms=(
         Form("with the ID +", Origin(redis="7.4.0", valkey="8.0.0", error=INVALID_ID), _find_last_entry_id),
+        _BLOCK_IN_SCRIPT,
     ),
     complexity="O(log(N)+M) per stream, for N entries and M returned.",
     summary="Returns the entries after the given ids in several streams, optionally blocking.",
@@ -74,7 +83,10 @@ def xread(call: Call, *args: bytes) -> Reply:
     permission_of="xread",
 )
 def plain_xread(call: Call, *args: bytes) -> Reply:
-    """For the plain port. Its timeout only limits how long an outage may hold it."""
+    """Run XREAD for the proxy on a plain port, without blocking. Without entries, return the resolved ids.
+
+    The timeout only limits how long an outage may hold the command.
+    """
     request = parse_read(args, "XREAD", call.now_ms)
     found = _read(call, request)
     return b" ".join(map(format_id, request.ids)) if found is NO_REPLY else found
@@ -99,6 +111,7 @@ def _read(call: Call, request: ReadRequest) -> Reply:
     flags=Flag.WRITE | Flag.BLOCKING,
     group="stream",
     since="5.0.0",
+    forms=(_BLOCK_IN_SCRIPT,),
     complexity="O(log(N)+M*log(P)) per stream, for N entries, P pending and M returned.",
     summary="Delivers new or pending entries to a consumer of a group, optionally blocking.",
     keys=(KeySpec(KeyUse.RO | KeyUse.ACCESS, 4, last=-1, limit=2, keyword=b"STREAMS", search=key_positions),),

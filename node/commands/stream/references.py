@@ -13,7 +13,10 @@ from shoal.node.commands.spec import Arg, one_of, token
 from shoal.node.dataset.types.stream_ids import format_id
 from shoal.node.dataset.types.streams import Stream, Trim
 
-KEEPREF, DELREF, ACKED = POLICIES = b"KEEPREF", b"DELREF", b"ACKED"
+KEEPREF = b"KEEPREF"
+DELREF = b"DELREF"
+ACKED = b"ACKED"
+POLICIES = KEEPREF, DELREF, ACKED
 
 _MIN_ID = 1
 """0-1, the lowest id that XSETID takes as the greatest deleted one."""
@@ -49,6 +52,7 @@ def trim_by_policy(call: Call, key: bytes, stream: Stream, trim: Trim, policy: b
     if policy == DELREF:
         delete_references(call, key, stream, deleted)
     first_id = stream.first_id
+    # ACKED may keep an entry before deleted ones. Replicas cannot trim those, so they get an XDEL.
     gaps = [format_id(entry_id) for entry_id in deleted if entry_id > first_id] if len(stream) else []
     if gaps:
         # XDEL raises the greatest deleted id, which hides the lag of groups. A trim does not, so XSETID

@@ -34,6 +34,10 @@ from shoal.node.resp.replies import CommandError, Reply
     ),
 )
 def xnack(call: Call, key: bytes, name: bytes, mode: bytes, *args: bytes) -> Reply:
+    """Take entries from their consumers, and return how many. FORCE includes those that are not pending.
+
+    FAIL keeps the delivery count, SILENT lowers it by one, and FATAL sets the maximum. RETRYCOUNT wins.
+    """
     stream = call.db.change_as(key, Stream)
     group = find_group(stream, key, name)
     assert stream is not None
@@ -60,9 +64,11 @@ def xnack(call: Call, key: bytes, name: bytes, mode: bytes, *args: bytes) -> Rep
 
 
 def _parse(args: Sequence[bytes]) -> tuple[list[int], int | None, bool]:
-    """IDS, RETRYCOUNT and FORCE, in any order."""
+    """Parse IDS, RETRYCOUNT and FORCE, in any order."""
     texts: Sequence[bytes] = ()
-    deliveries, is_forced, position = None, False, 0
+    deliveries = None
+    is_forced = False
+    position = 0
     while position < len(args):
         option = args[position].upper()
         position += 1

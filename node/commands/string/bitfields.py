@@ -84,12 +84,14 @@ class Operation:
 
 
 def _use_by_bitfield(argv: Sequence[bytes]) -> KeyUse:
-    """BITFIELD without SET and INCRBY only reads."""
-    writes, position = False, 2
+    """Return how BITFIELD uses its key. It only reads if all operations are a complete GET or OVERFLOW."""
+    writes = False
+    position = 2
     while position < len(argv) and not writes:
-        args = _READ_ONLY_LENGTHS.get(argv[position].lower(), len(argv))
-        writes = position + args > len(argv)
-        position += args
+        # Any other operation gets a length that overruns the arguments.
+        length = _READ_ONLY_LENGTHS.get(argv[position].lower(), len(argv))
+        writes = position + length > len(argv)
+        position += length
     return KeyUse.RW | KeyUse.ACCESS | KeyUse.UPDATE if writes else KeyUse.RO | KeyUse.ACCESS
 
 
@@ -143,6 +145,10 @@ _READ_ONLY_LENGTHS = {b"get": 3, b"overflow": 2}
     ),
 )
 def bitfield(call: Call, key: bytes, *args: bytes) -> Reply:
+    """Run the operations in order. SET replies with the old number, and INCRBY with the new one.
+
+    The string first grows to hold all fields that are written, even if a write then fails to fit.
+    """
     operations = list(_parse(args, call.max_bulk_bytes))
     writes = [operation for operation in operations if operation.name != b"GET"]
     if not writes:
@@ -150,10 +156,12 @@ def bitfield(call: Call, key: bytes, *args: bytes) -> Reply:
     old_value = call.db.change_string(key)
     old_size = -1 if old_value is None else len(old_value)
     value = to_padded(call, key, old_value or b"", max(operation.field.end_byte for operation in writes))
-    has_grown, written = len(value) != old_size, 0
+    has_grown = len(value) != old_size
+    written = 0
     replies: list[Reply] = []
     for operation in operations:
-        field, old = operation.field, operation.field.read(value)
+        field = operation.field
+        old = field.read(value)
         if operation.name == b"GET":
             replies.append(old)
             continue
@@ -202,6 +210,7 @@ def _read_all(call: Call, key: bytes, operations: list[Operation]) -> Reply:
 
 
 def _parse(args: tuple[bytes, ...], max_bytes: int) -> Iterator[Operation]:
+    """Yield the operations. OVERFLOW sets the mode of those that follow it."""
     overflow = b"WRAP"
     rest = iter(args)
     for arg in rest:
@@ -220,6 +229,7 @@ def _parse(args: tuple[bytes, ...], max_bytes: int) -> Iterator[Operation]:
 
 
 def _parse_field(encoding: bytes, offset: bytes, max_bytes: int) -> Field:
+    """Parse a type such as `i16`, and an offset. That counts bits, or after `#`, fields of this width."""
     signed = encoding[:1] == b"i"
     width = parse_integer(encoding[1:])
     if encoding[:1] not in (b"i", b"u") or width is None or not 1 <= width <= (64 if signed else 63):

@@ -93,7 +93,8 @@ def bitcount(call: Call, key: bytes, *args: bytes) -> Reply:
         args = (args[0], b"-1")
     if len(args) not in (0, 2, 3):
         raise CommandError(SYNTAX_ERROR)
-    start, end = (require_integer(args[0]), require_integer(args[1])) if args else (0, -1)
+    start = require_integer(args[0]) if args else 0
+    end = require_integer(args[1]) if args else -1
     unit = _unit(args[2:])
     value = call.db.view_string(key)
     if value is None or end < start < 0:
@@ -119,7 +120,7 @@ def bitcount(call: Call, key: bytes, *args: bytes) -> Reply:
     history=UNIT_HISTORY,
 )
 def bitpos(call: Call, key: bytes, bit: bytes, *args: bytes) -> Reply:
-    """Without an explicit end, the string counts as padded with zeros."""
+    """Find the first bit with this value. Without an explicit end, the string counts as padded with zeros."""
     wanted = require_integer(bit)
     if wanted not in (0, 1):
         raise CommandError("ERR The bit argument must be 1 or 0.")
@@ -203,6 +204,7 @@ def _operation_arg(name: bytes) -> Arg:
     ),
 )
 def bitop(call: Call, operation: bytes, destination: bytes, *keys: bytes) -> Reply:
+    """Combine the strings as large integers, store the result and return its length. An empty one deletes."""
     name = operation.upper()
     if name not in COMBINATIONS:
         raise CommandError(SYNTAX_ERROR)

@@ -44,6 +44,7 @@ class Arithmetic:
     reply: Callable[[Number], Reply]
     event: str
     overflow: str
+    """The error text for a saturated increment that is itself out of range."""
 
     def read(self, text: bytes, what: str) -> Number:
         """Parse a number. `what` names it in the error text."""
@@ -53,6 +54,7 @@ class Arithmetic:
         return number
 
     def read_finite(self, text: bytes, what: str, what_is_infinite: str = "") -> Number:
+        """Like `read`, but refuses infinity. `what_is_infinite` replaces `what` in that error text."""
         number = self.read(text, what)
         if isinstance(number, float):
             raise CommandError(f"ERR {what_is_infinite or what} cannot be Infinity")
@@ -121,7 +123,8 @@ class Increment:
         upper = kind.read(options[b"UBOUND"], "UBOUND") if b"UBOUND" in options else kind.highest
         if lower > upper:
             raise CommandError("ERR LBOUND can't be greater than UBOUND")
-        self.lower, self.upper = max(lower, kind.lowest), min(upper, kind.highest)
+        self.lower = max(lower, kind.lowest)
+        self.upper = min(upper, kind.highest)
 
     def applied_to(self, old: Number) -> Number | None:
         """Return the new value, or None if it is out of bounds and SATURATE is not given."""
@@ -143,7 +146,7 @@ class Increment:
 
 
 def _parse(args: Sequence[bytes]) -> Increment:
-    """Raises CommandError for an unknown option, a missing operand or conflicting options."""
+    """Parse the options. Raises CommandError for an unknown one, a missing operand or a conflict."""
     options: dict[bytes, bytes] = {}
     amount: Number = 1
     rest: Iterator[bytes] = iter(args)
@@ -196,9 +199,14 @@ def _parse(args: Sequence[bytes]) -> Increment:
     ),
 )
 def increx(call: Call, key: bytes, *args: bytes) -> Reply:
-    """Propagated as SET, because replicas may lack the command or round differently."""
+    """Increment within the bounds, and return the value and the applied increment, which is 0 if refused.
+
+    It is propagated as SET, because replicas may lack the command or round differently.
+    """
     request = _parse(args)
-    options, kind, db = request.options, request.arithmetic, call.db
+    options = request.options
+    kind = request.arithmetic
+    db = call.db
     expiry = next(
         (absolute_expiry(unit, options[unit], call.now_ms, "increx") for unit in UNITS if unit in options),
         None,

@@ -34,7 +34,7 @@ def digest(call: Call, key: bytes) -> Reply:
 
 
 def _use_by_delex(argv: Sequence[bytes]) -> KeyUse:
-    """DELEX reads the value only to compare it."""
+    """Return how DELEX uses its key. It reads the value only to compare it."""
     compares = any(arg.upper() in COMPARISONS for arg in argv[2:])
     return (KeyUse.RW | KeyUse.ACCESS if compares else KeyUse.RM) | KeyUse.DELETE
 

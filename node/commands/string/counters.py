@@ -35,7 +35,10 @@ WRITES = Flag.WRITE | Flag.DENYOOM | Flag.FAST
     arguments=(key_arg(),),
 )
 def incr(call: Call, key: bytes, amount: int = 1) -> Reply:
-    """Also implements INCRBY, DECR and DECRBY. INCR is the most common, so it avoids the extra call."""
+    """Add `amount` to a counter. The other counter commands call this, which spares INCR an extra call.
+
+    An error with `is_conflict` is due to the stored value, not the command. It does not stop an AOF's load.
+    """
     db = call.db
     value = db.touch(key)
     if value is None:
@@ -115,7 +118,7 @@ def decrby(call: Call, key: bytes, decrement: bytes) -> Reply:
     arguments=(key_arg(), Arg("increment", "double")),
 )
 def incrbyfloat(call: Call, key: bytes, increment: bytes) -> Reply:
-    """Propagated as SET, because replicas may round differently."""
+    """Add as a long double. It is propagated as SET, because replicas may round differently."""
     value = call.db.change_string(key)
     old = parse_long_double(b"0" if value is None else bytes(value))
     amount = parse_long_double(increment)

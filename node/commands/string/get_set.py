@@ -74,14 +74,17 @@ _READING_OPTIONS = COMPARISONS | {b"GET"}
 
 
 def _use_by_set(argv: Sequence[bytes]) -> KeyUse:
-    """SET reads the old value only for GET or a comparison."""
+    """Return how SET uses its key. It reads the old value only for GET or a comparison."""
     if not _READING_OPTIONS.isdisjoint(arg.upper() for arg in argv[3:]):
         return KeyUse.RW | KeyUse.ACCESS | KeyUse.UPDATE
     return KeyUse.OW | KeyUse.UPDATE
 
 
 def _find_nx_with_get(arguments: Sequence[bytes]) -> bytes | None:
-    """The servers that lack this form have only numbers as operands, so any such word is an option."""
+    """Return GET if the options have both NX and GET, which Redis refuses before 7.0.
+
+    Those servers have only numbers as operands, so any such word is an option.
+    """
     return b"GET" if {b"NX", b"GET"} <= set(map(bytes.upper, arguments[2:])) else None
 
 
@@ -118,6 +121,10 @@ def _find_nx_with_get(arguments: Sequence[bytes]) -> bytes | None:
     ),
 )
 def set_(call: Call, key: bytes, value: bytes, *options: bytes) -> Reply:
+    """Store a string unless a condition fails. Replicas get no condition, and an absolute expiry.
+
+    The reply is OK, or null if the condition fails. With GET, it is the old string in both cases.
+    """
     db = call.db
     if not options:
         db.set(key, value)
@@ -144,7 +151,8 @@ def set_(call: Call, key: bytes, value: bytes, *options: bytes) -> Reply:
 
 def set_until(call: Call, key: bytes, value: bytes, expiry: int) -> Reply:
     """Set a string with an expiry, and propagate it with an absolute time."""
-    db, keyspace = call.db, call.keyspace
+    db = call.db
+    keyspace = call.keyspace
     db.set_until(key, value, expiry)
     db.changed(key, "set")
     db.announce(key, "expire")

@@ -59,6 +59,7 @@ def pfadd(call: Call, key: bytes, *elements: bytes) -> Reply:
     arguments=(key_arg(multiple=True),),
 )
 def pfcount(call: Call, *keys: bytes) -> Reply:
+    """Estimate the cardinality. For a single key, it is cached in the sketch's header, which is a write."""
     if len(keys) > 1:
         return _union(call, keys).count()
     value = call.db.view_string(keys[0])
@@ -103,6 +104,7 @@ def pfmerge(call: Call, destination: bytes, *sources: bytes) -> Reply:
 
 
 def _union(call: Call, keys: tuple[bytes, ...]) -> hyperloglog.Union:
+    """Merge the sketches of these keys, skipping missing ones."""
     union = hyperloglog.Union()
     for key in keys:
         value = call.db.view_string(key)
@@ -193,7 +195,8 @@ _INSPECTIONS: dict[bytes, Callable[[Call, bytes, bytearray], Reply]] = {
     runs_on=RunsOn.ANY_SHARD,
 )
 def pfselftest(call: Call) -> Reply:
-    sparse, dense = hyperloglog.empty(), hyperloglog.empty()
+    sparse = hyperloglog.empty()
+    dense = hyperloglog.empty()
     hyperloglog.make_dense(dense)
     size = 0
     for checkpoint in (1, 10, 100, 1000, 10_000):
@@ -205,6 +208,6 @@ def pfselftest(call: Call) -> Reply:
         if hyperloglog.ranks_of(sparse) != ranks:
             raise CommandError("ERR TESTFAILED dense/sparse disagree")
         error = abs(hyperloglog.estimate(ranks) - size)
-        if error > math.ceil(6 * 1.04 / math.sqrt(REGISTERS) * size):
+        if error > math.ceil(6 * 1.04 / math.sqrt(REGISTERS) * size):  # six standard errors
             raise CommandError(f"ERR TESTFAILED Too big error. card:{size} abserr:{error}")
     return OK

@@ -34,12 +34,14 @@ MOST_KEYS = (1 << 31) - 1
     tips=("request_policy:multi_shard", "response_policy:all_succeeded"),
 )
 def msetex(call: Call, numkeys: bytes, *args: bytes) -> Reply:
+    """Set all keys and return 1, or none and return 0 if NX or XX fails for any. Replicas get SET or MSET."""
     count = parse_integer(numkeys)
     if count is None or not 0 < count <= MOST_KEYS:
         raise CommandError("ERR invalid numkeys value")
     if len(args) < 2 * count:
         raise CommandError("ERR wrong number of key-value pairs")
-    keys, values = args[: 2 * count : 2], args[1 : 2 * count : 2]
+    keys = args[: 2 * count : 2]
+    values = args[1 : 2 * count : 2]
     request = parse_string_options(args[2 * count :], MSETEX_OPTIONS)
     expiry = request.expiry(call.now_ms, "msetex")
     db = call.db

@@ -33,7 +33,8 @@ READ = one_key(KeyUse.RO | KeyUse.ACCESS)
     arguments=RANGE,
 )
 def getrange(call: Call, key: bytes, start: bytes, end: bytes) -> Reply:
-    first, last = require_integer(start), require_integer(end)
+    first = require_integer(start)
+    last = require_integer(end)
     value = call.db.view_string(key)
     if value is None or (first < 0 and last < 0 and first > last):
         return b""
@@ -129,30 +130,41 @@ def setrange(call: Call, key: bytes, offset: bytes, patch: bytes) -> Reply:
     ),
 )
 def lcs(call: Call, key1: bytes, key2: bytes, *options: bytes) -> Reply:
+    return compare_strings(call, *read_both(call, key1, key2), options)
+
+
+def read_both(call: Call, key1: bytes, key2: bytes) -> tuple[bytes, bytes]:
+    """Return the strings that LCS compares. A missing key counts as an empty string."""
     try:
-        first, second = call.db.read_string(key1) or b"", call.db.read_string(key2) or b""
+        return call.db.read_string(key1) or b"", call.db.read_string(key2) or b""
     except CommandError:
         raise CommandError("ERR The specified keys must contain string values") from None
-    args, least = _parse_lcs_options(options)
-    if args >= {b"LEN", b"IDX"}:
+
+
+def compare_strings(call: Call, first: bytes, second: bytes, options: tuple[bytes, ...]) -> Reply:
+    """Return the reply of LCS with these options."""
+    flags, min_length = _parse_lcs_options(options)
+    if flags >= {b"LEN", b"IDX"}:
         raise CommandError("ERR If you want both the length and indexes, please just use IDX.")
+    # Redis refuses if its table, of four bytes for each pair of positions, would be too large.
     if (len(first) + 1) * (len(second) + 1) * 4 > call.max_bulk_bytes:
         raise CommandError("ERR Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len")
     matches = longest_common_subsequence(first, second)
     size = sum(match.length for match in matches)
-    if b"IDX" in args:
+    if b"IDX" in flags:
         shown: list[Reply] = [
-            _show(match, b"WITHMATCHLEN" in args) for match in matches if match.length >= least
+            _show(match, b"WITHMATCHLEN" in flags) for match in matches if match.length >= min_length
         ]
         return {b"matches": shown, b"len": size}
-    if b"LEN" in args:
+    if b"LEN" in flags:
         return size
     return b"".join([first[match.first : match.first + match.length] for match in reversed(matches)])
 
 
 def _parse_lcs_options(options: tuple[bytes, ...]) -> tuple[set[bytes], int]:
-    args: set[bytes] = set()
-    least = 0
+    """Return which of LEN, IDX and WITHMATCHLEN are given, and MINMATCHLEN."""
+    flags: set[bytes] = set()
+    min_length = 0
     rest = iter(options)
     for option in rest:
         arg = option.upper()
@@ -160,15 +172,16 @@ def _parse_lcs_options(options: tuple[bytes, ...]) -> tuple[set[bytes], int]:
             amount = next(rest, None)
             if amount is None:
                 raise CommandError(SYNTAX_ERROR)
-            least = require_integer(amount)
+            min_length = require_integer(amount)
         elif arg in (b"LEN", b"IDX", b"WITHMATCHLEN"):
-            args.add(arg)
+            flags.add(arg)
         else:
             raise CommandError(SYNTAX_ERROR)
-    return args, least
+    return flags, min_length
 
 
 def _show(match: Match, with_length: bool) -> Reply:
+    """Return a match as IDX lists it: its inclusive range in each string, and optionally its length."""
     last = match.length - 1
     shown: list[Reply] = [[match.first, match.first + last], [match.second, match.second + last]]
     return [*shown, match.length] if with_length else shown
@@ -193,7 +206,10 @@ def to_mutable(call: Call, key: bytes, value: bytes | bytearray) -> bytearray:
 
 
 def to_padded(call: Call, key: bytes, value: bytes | bytearray, size: int) -> bytearray:
-    """`to_mutable`, with at least this size. A short command may ask for more than the system has."""
+    """Return the key's string as a `bytearray`, padded with zeros to at least `size`, and store it.
+
+    A short command may ask for more memory than the system has. That is an error for the client.
+    """
     try:
         padded = value if type(value) is bytearray else bytearray(value)
         grow(padded, size)

@@ -7,7 +7,7 @@ from shoal.node.dataset.types.values import StringValue
 
 
 def write_back(db: Database, key: bytes, value: StringValue) -> None:
-    """Create the key, or keep its expiry. The lookup has counted the access, so this counts none."""
+    """Store a string, keeping the expiry of an existing key. The lookup has counted the access already."""
     if db.peek(key) is None:
         db.set(key, value)
     else:

@@ -10,15 +10,17 @@ Bytes = bytes | bytearray
 
 def get_bits(value: Bytes, offset: int, width: int) -> int:
     """Read `width` bits at a bit offset as an unsigned number."""
-    first, end = offset >> 3, (offset + width + 7) >> 3
+    first = offset >> 3
+    end = (offset + width + 7) >> 3
     window = int.from_bytes(value[first:end].ljust(end - first, b"\0"))
     return window >> ((end << 3) - offset - width) & ((1 << width) - 1)
 
 
 def set_bits(value: bytearray, offset: int, width: int, number: int) -> None:
     """Overwrite `width` bits, which must lie inside the value."""
-    first, end = offset >> 3, (offset + width + 7) >> 3
-    shift = (end << 3) - offset - width
+    first = offset >> 3
+    end = (offset + width + 7) >> 3
+    shift = (end << 3) - offset - width  # the bits that follow the field in its last byte
     window = int.from_bytes(value[first:end])
     window = window & ~(((1 << width) - 1) << shift) | number << shift
     value[first:end] = window.to_bytes(end - first)
@@ -36,13 +38,15 @@ def find_bit(value: Bytes, bit: int, start: int, stop: int) -> int | None:
     if not rest:
         return None
     leading = rest[0] if bit else rest[0] ^ 0xFF
-    return (start >> 3 << 3) + ((len(window) - len(rest)) << 3) + 8 - leading.bit_length()
+    byte_index = (start >> 3) + len(window) - len(rest)
+    return (byte_index << 3) + 8 - leading.bit_length()
 
 
 def _window(value: Bytes, start: int, stop: int, outside: int) -> bytes:
     """The bytes that hold bits `start` to `stop`, their other bits set to `outside`."""
     window = bytearray(value[start >> 3 : (stop + 7) >> 3])
-    before, after = 0xFF00 >> (start & 7) & 0xFF, 0xFF >> ((stop - 1 & 7) + 1)
+    before = 0xFF00 >> (start & 7) & 0xFF  # in the first byte, the bits before `start`
+    after = 0xFF >> ((stop - 1 & 7) + 1)  # in the last byte, the bits from `stop` on
     if outside:
         window[0] |= before
         window[-1] |= after

@@ -7,9 +7,12 @@ from shoal.node.dataset.algorithms import sorted_lists
 
 MAX_CHUNK_KEYS = 512
 _REQUIRED = object()
+"""A default that means that the key must exist."""
 
 
 class SortedChunks:
+    """A sorted mapping in chunks. `_last_keys` has the greatest key of each, for a binary search."""
+
     __slots__ = ("_chunks", "_is_shared", "_last_keys", "_length")
 
     def __init__(self) -> None:
@@ -20,6 +23,7 @@ class SortedChunks:
         self._chunks: list[tuple[list[Any], list[Any]]] = []
         self._last_keys: list[Any] = []
         self._is_shared: list[bool] = []
+        """For each chunk, whether a copy of the map may refer to it too."""
         self._length = 0
 
     # --- reading -----------------------------------------------------------------------------------
@@ -93,6 +97,7 @@ class SortedChunks:
         self._put(key, value)
 
     def _put(self, key: Any, value: Any) -> None:
+        """Add or replace a key, and split its chunk if that becomes too large."""
         if not self._length or key > self._last_keys[-1]:
             self._append(key, value)
             return
@@ -111,6 +116,7 @@ class SortedChunks:
             del keys[:half], values[:half]
 
     def _append(self, key: Any, value: Any) -> None:
+        """Add a key that is greater than all others. A full chunk is not split: a new one begins."""
         if self._length and len(self._chunks[-1][0]) < MAX_CHUNK_KEYS:
             keys, values = self._unshared(-1)
             keys.append(key)
@@ -127,6 +133,7 @@ class SortedChunks:
         return self._remove(key, default)
 
     def _remove(self, key: Any, default: Any) -> Any:
+        """Remove a key and return its value, or else `default`. An empty chunk is dropped."""
         index = sorted_lists.bisect_left(self._last_keys, key)
         position = sorted_lists.bisect_left(self._chunks[index][0], key) if index < len(self._chunks) else -1
         if position < 0 or self._chunks[index][0][position] != key:
@@ -148,7 +155,9 @@ class SortedChunks:
         self._is_shared.insert(index, False)
 
     def _unshared(self, index: int) -> tuple[list[Any], list[Any]]:
+        """Return a chunk for modification. A shared one is first replaced by a copy."""
         if self._is_shared[index]:
             keys, values = self._chunks[index]
-            self._chunks[index], self._is_shared[index] = (keys.copy(), values.copy()), False
+            self._chunks[index] = (keys.copy(), values.copy())
+            self._is_shared[index] = False
         return self._chunks[index]

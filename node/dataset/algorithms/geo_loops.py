@@ -16,8 +16,13 @@ _LONGITUDE_LIMIT = 180.0
 _EARTH_RADIUS = 6372797.560856
 _MERCATOR_MAX = 20037726.37
 _RADIANS = math.pi / 180.0
-_EVERY_1, _EVERY_2, _EVERY_4 = 0x5555555555555555, 0x3333333333333333, 0x0F0F0F0F0F0F0F0F
-_EVERY_8, _EVERY_16, _EVERY_32 = 0x00FF00FF00FF00FF, 0x0000FFFF0000FFFF, 0x00000000FFFFFFFF
+# Masks in which groups of so many set and clear bits alternate.
+_EVERY_1 = 0x5555555555555555
+_EVERY_2 = 0x3333333333333333
+_EVERY_4 = 0x0F0F0F0F0F0F0F0F
+_EVERY_8 = 0x00FF00FF00FF00FF
+_EVERY_16 = 0x0000FFFF0000FFFF
+_EVERY_32 = 0x00000000FFFFFFFF
 _ALPHABET = b"0123456789bcdefghjkmnpqrstuvwxyz"
 # (east, north) of the neighbors, in the order in which they are searched
 _NEIGHBORS = ((0, 1), (0, -1), (1, 0), (-1, 0), (1, 1), (-1, 1), (1, -1), (-1, -1))
@@ -33,7 +38,7 @@ def cell_at(longitude: float, latitude: float, step: int, latitude_limit: float)
 
 
 def longitude_of(bits: int) -> float:
-    """The center of a cell of the finest step."""
+    """The longitude of the center of a cell of the finest step."""
     return _center(_every_second_bit(bits >> 1), _LONGITUDE_LIMIT)
 
 
@@ -51,7 +56,7 @@ def standard_text(longitude: float, latitude: float) -> bytes:
 
 
 def _index_of(degrees: float, limit: float, step: int) -> int:
-    """The row or the column."""
+    """The row or the column that contains a coordinate, which lies between `-limit` and `limit`."""
     return int((degrees - -limit) / (limit - -limit) * (1 << step))
 
 
@@ -97,7 +102,8 @@ def distance(longitude: float, latitude: float, other_longitude: float, other_la
     half_longitude = math.sin((other_longitude * _RADIANS - longitude * _RADIANS) / 2)
     if half_longitude == 0:
         return _distance_north(latitude, other_latitude)
-    first, second = latitude * _RADIANS, other_latitude * _RADIANS
+    first = latitude * _RADIANS
+    second = other_latitude * _RADIANS
     half_latitude = math.sin((second - first) / 2)
     chord = (
         half_latitude * half_latitude + math.cos(first) * math.cos(second) * half_longitude * half_longitude
@@ -129,14 +135,20 @@ class Shape:
     """A box that extends `across` to the east and west and `up` to the north and south, or a circle."""
 
     def __init__(self, longitude: float, latitude: float, across: float, up: float, is_box: bool) -> None:
-        self._longitude, self._latitude = longitude, latitude
-        self._across, self._up, self._is_box = across, up, is_box
+        self._longitude = longitude
+        self._latitude = latitude
+        self._across = across
+        self._up = up
+        self._is_box = is_box
+        # The bounding box extends `rise` degrees north and south, and `spread` degrees east and west.
         rise = up / _EARTH_RADIUS / _RADIANS
         edge = latitude - rise if latitude < 0 else latitude + rise
         # Closer to a pole, the same width spans more degrees.
         spread = rise if math.isinf(edge) else across / _EARTH_RADIUS / math.cos(edge * _RADIANS) / _RADIANS
-        self._west, self._east = longitude - spread, longitude + spread
-        self._south, self._north = latitude - rise, latitude + rise
+        self._west = longitude - spread
+        self._east = longitude + spread
+        self._south = latitude - rise
+        self._north = latitude + rise
 
     def distance_inside(self, longitude: float, latitude: float) -> float:
         """The distance of a place from the center, or -1 if it is outside."""
@@ -162,7 +174,8 @@ class Shape:
 
     def score_ranges(self) -> list[tuple[float, float]]:
         """The half-open ranges of the center's cell, and of the neighbors that may overlap the shape."""
-        across, up = self._across, self._up
+        across = self._across
+        up = self._up
         step = _step_for(math.sqrt(across * across + up * up) if self._is_box else up, self._latitude)
         if step > 1 and not self._is_covered(step):
             step -= 1
@@ -199,5 +212,7 @@ class Shape:
 
 
 def _scores_of(column: int, row: int, step: int) -> tuple[float, float]:
-    bits, shift = _spread(row) | _spread(column) << 1, 2 * (_STEP_MAX - step)
+    """The half-open range of the scores in a cell."""
+    bits = _spread(row) | _spread(column) << 1
+    shift = 2 * (_STEP_MAX - step)
     return float(bits << shift), float((bits + 1) << shift)

@@ -19,6 +19,7 @@ class Polygon(Shape):
     """
 
     def __init__(self, vertices: Sequence[Place]) -> None:
+        """Choose the cells by a circle that contains the bounding box, and prune them by that box itself."""
         self._edges = list(pairwise([vertices[-1], *vertices]))
         self._centroid = _centroid_of(vertices)
         west, *_, east = sorted(vertex.longitude for vertex in vertices)
@@ -26,8 +27,10 @@ class Polygon(Shape):
         corners = [Place(*corner) for corner in product((west, east), (south, north))]
         radius = max(distance(self._centroid, corner) for corner in corners)
         super().__init__(self._centroid.longitude, self._centroid.latitude, radius, radius, is_box=False)
-        self._west, self._east = west, east
-        self._south, self._north = south, north
+        self._west = west
+        self._east = east
+        self._south = south
+        self._north = north
 
     def distance_inside(self, longitude: float, latitude: float) -> float:
         """Return the distance, or -1 unless an odd number of edges passes east of the place."""
@@ -37,6 +40,7 @@ class Polygon(Shape):
 
 
 def _passes_east_of(place: Place, start: Place, end: Place) -> bool:
+    """Whether the edge from `start` to `end` crosses the place's latitude to the east of it."""
     if (start.latitude > place.latitude) == (end.latitude > place.latitude):
         return False
     width = start.longitude - end.longitude

@@ -77,5 +77,6 @@ class Area:
         return None if meters < 0 else meters
 
     def shape(self) -> geo_loops.Shape:
-        across, up = (self.radius, self.radius) if self.box is None else (self.box[0] / 2, self.box[1] / 2)
+        across = self.radius if self.box is None else self.box[0] / 2
+        up = self.radius if self.box is None else self.box[1] / 2
         return geo_loops.Shape(self.center.longitude, self.center.latitude, across, up, self.box is not None)

@@ -27,10 +27,13 @@ if IS_COMPILED and not TYPE_CHECKING:
 else:
     from shoal.node.dataset.algorithms import glob_loops
 
-CACHED_PATTERNS, CACHED_HUGE_PATTERNS, MAX_USUAL_BYTES = 256, 4, 16 << 10
-"""A matcher takes about eight times the size of its pattern, outside `maxmemory`."""
+CACHED_PATTERNS = 256
+CACHED_HUGE_PATTERNS = 4
+MAX_USUAL_BYTES = 16 << 10
+"""Longer patterns are huge. A matcher takes about eight times its pattern's size, outside `maxmemory`."""
 MAX_NESTED_STARS = 1000
-PIECES_WITH_MASKS, MAX_KEPT_MASK_BITS = 8, 1024
+PIECES_WITH_MASKS = 8
+MAX_KEPT_MASK_BITS = 1024
 """So many pieces of a long pattern keep their masks, unless those are longer. Each can have 256."""
 
 ByteSet = int
@@ -59,20 +62,24 @@ def compile_glob(pattern: bytes) -> Callable[[bytes], bool]:
 
 
 def matcher_for(pattern: bytes) -> glob_loops.Automaton | Callable[[bytes], bool]:
+    """Return the cached matcher of a pattern. Huge patterns have a smaller cache of their own."""
     return CACHES[len(pattern) > MAX_USUAL_BYTES](pattern)
 
 
 def _new_matcher(pattern: bytes) -> glob_loops.Automaton | Callable[[bytes], bool]:
+    """Compile a pattern: to a comparison if it is literal, an automaton if it is short, or else Shift-And."""
     special = _SPECIAL.search(pattern)
     if special is None:
         return pattern.__eq__
-    prefix, pieces = pattern[: special.start()], _split_at_stars(pattern[special.start() :])
+    prefix = pattern[: special.start()]
+    pieces = _split_at_stars(pattern[special.start() :])
     if sum(map(bool, pieces[1:])) > MAX_NESTED_STARS:
         return _matches_nothing
     size = sum(map(len, pieces))
     if size <= glob_loops.MAX_POSITIONS:
         return _automaton(prefix, pieces)
-    full_match, start = _shift_and_matcher(pieces), len(prefix)
+    full_match = _shift_and_matcher(pieces)
+    start = len(prefix)
     return lambda text: len(text) >= start + size and text.startswith(prefix) and full_match(text[start:])
 
 
@@ -87,6 +94,7 @@ def _matches_nothing(text: bytes) -> bool:
 
 
 def _split_at_stars(pattern: bytes) -> list[Piece]:
+    """Parse a pattern into the pieces between its stars. A star at either end gives an empty piece."""
     pieces: list[Piece] = [[]]
     position = 0
     while position < len(pattern):
@@ -99,7 +107,7 @@ def _split_at_stars(pattern: bytes) -> list[Piece]:
         elif char == ord("["):
             members, position = _read_class(pattern, position)
             pieces[-1].append(members)
-        else:
+        else:  # a run of literal bytes, of which the first may be escaped
             if char == ord("\\") and position < len(pattern):
                 position += 1
             special = _SPECIAL.search(pattern, position)
@@ -125,7 +133,7 @@ def _read_class(pattern: bytes, position: int) -> tuple[ByteSet, int]:
             break
         elif left >= 3 and pattern[position + 1] == ord("-"):
             low, high = sorted((byte, pattern[position + 2]))
-            members |= (2 << high) - (1 << low)
+            members |= (2 << high) - (1 << low)  # the bits from `low` to `high`
             position += 3
         else:
             members |= 1 << byte
@@ -137,7 +145,10 @@ def _read_class(pattern: bytes, position: int) -> tuple[ByteSet, int]:
 
 
 def _automaton(prefix: bytes, pieces: list[Piece]) -> glob_loops.Automaton:
-    accepting, stars, position = [0] * 256, 0, 0
+    """Build the automaton's masks: the positions that accept each byte, and those that a star follows."""
+    accepting = [0] * 256
+    stars = 0
+    position = 0
     for number, piece in enumerate(pieces):
         if number:
             stars |= 1 << position
@@ -157,13 +168,19 @@ def _bytes_in(members: ByteSet) -> bytes:
 
 
 def _shift_and_matcher(pieces: list[Piece]) -> Callable[[bytes], bool]:
-    first, last = pieces[0], pieces[-1]
+    """Return a predicate for texts that are at least as long as all pieces together.
+
+    The first and the last piece must match at the ends of the text. The inner ones are searched in order.
+    """
+    first = pieces[0]
+    last = pieces[-1]
     if len(pieces) == 1:
         return lambda text: len(text) == len(first) and _matches_prefix(first, text)
     inner = [_Finder(piece, at < PIECES_WITH_MASKS) for at, piece in enumerate(filter(None, pieces[1:-1]))]
 
     def full_match(text: bytes) -> bool:
-        position, end = len(first), len(text) - len(last)
+        position = len(first)
+        end = len(text) - len(last)
         if (first and not _matches_prefix(first, text)) or (last and not _matches_prefix(last, text[end:])):
             return False
         for finder in inner:
@@ -186,14 +203,20 @@ class _Finder:
     __slots__ = ("_accepting", "_literal", "_offset", "_piece")
 
     def __init__(self, piece: Piece, may_keep_masks: bool) -> None:
-        self._piece, self._literal, self._offset = piece, b"", 0
+        self._piece = piece
+        self._literal = b""
+        """The piece's longest run of positions that each match only one byte."""
+        self._offset = 0
+        """Where `_literal` begins in the piece."""
         keeps_masks = may_keep_masks and len(piece) <= MAX_KEPT_MASK_BITS
         self._accepting: dict[int, int] | None = {} if keeps_masks else None
+        """Caches `_position_mask` by byte, or is None if each search computes its own."""
         position = 0
         for choices, group in groupby(piece, int.bit_count):
             run = list(group)
             if choices == 1 and len(run) > len(self._literal):
-                self._literal, self._offset = bytes([only.bit_length() - 1 for only in run]), position
+                self._literal = bytes([only.bit_length() - 1 for only in run])
+                self._offset = position
             position += len(run)
 
     def end_of_first_match(self, text: bytes, start: int, end: int) -> int:
@@ -202,7 +225,8 @@ class _Finder:
         Bit N of `prefixes` is set if the first N + 1 bytes of the piece match up to the current position.
         Each byte of the text extends all prefixes at once and keeps those that still match.
         """
-        piece, found = self._piece, text.find(self._literal, start + self._offset, end)
+        piece = self._piece
+        found = text.find(self._literal, start + self._offset, end)
         if found < 0:
             return 0
         if len(self._literal) == len(piece):

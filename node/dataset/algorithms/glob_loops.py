@@ -18,6 +18,7 @@ class Automaton:
         self._accepting = accepting
         self._stars = stars
         self._whole = 1 << positions
+        """The state bit that means that all positions have matched."""
 
     def matches(self, text: bytes) -> bool:
         if len(text) == 0 or not text.startswith(self._prefix):
@@ -25,8 +26,10 @@ class Automaton:
         return self.matches_after_prefix(text, len(text))
 
     def matches_after_prefix(self, text: bytes, size: int) -> bool:
+        """Run the automaton on a text of `size` bytes that is known to start with the prefix."""
         state = 1
         for at in range(len(self._prefix), size):
+            # The result is certain if no match is possible, or if a final star has been reached.
             if not state or state & self._stars & self._whole:
                 break
             byte = text[at]

@@ -30,15 +30,23 @@ def grisu_text(number: float) -> bytes:
 def _digits(number: float) -> tuple[int, int]:
     """Return the digits and the exponent of the shortest decimal that is certain to round-trip."""
     exponent = max(math.frexp(number)[1] - 53, _MIN_EXPONENT)
+    # In quarters of the last place, the midpoints to the neighboring doubles are integers too.
     quarters = 4 * int(math.ldexp(number, -exponent))
     below = 1 if quarters == 1 << 54 else 2  # doubles are twice as dense below a power of two
     shift = 64 - quarters.bit_length()
     factor, power, fraction_bits = _scale(exponent - 2 - shift)
     low, middle, high = (((quarters + step << shift) * factor + (1 << 63)) >> 64 for step in (-below, 0, 2))
-    low, high = low + 1, high - 1  # each product may be off by one
-    unit, power = 10**9 << fraction_bits, 9 - power
+    # Each product may be off by one, so narrow the interval of the decimals that round-trip.
+    low += 1
+    high -= 1
+    unit = 10**9 << fraction_bits
+    power = 9 - power
+    # Take more digits until a multiple of `unit` is in the interval, then choose the nearest one.
     while high - high % unit < low:
-        low, middle, high, power = 10 * low, 10 * middle, 10 * high, power - 1
+        low *= 10
+        middle *= 10
+        high *= 10
+        power -= 1
     found = high - high % unit
     while found - unit >= low and abs(found - unit - middle) < abs(found - middle):
         found -= unit

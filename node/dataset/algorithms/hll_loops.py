@@ -23,9 +23,12 @@ _REGISTERS = 16384
 _HEADER_SIZE = 16
 _DENSE_SIZE = 16 + 12288
 _ENCODING_AT = 4
-_RANK_MAX, _RANK_MAX_SPARSE = 51, 32
-_XZERO, _VAL = 0x40, 0x80
-_ZERO_MAX, _VAL_MAX = 64, 4
+_RANK_MAX = 51
+_RANK_MAX_SPARSE = 32
+_XZERO = 0x40
+_VAL = 0x80
+_ZERO_MAX = 64
+_VAL_MAX = 4
 _RUNS_TO_JOIN = 5
 _NO_ROOM = -1
 _SEED = 0xADC83B19
@@ -33,11 +36,13 @@ _MULTIPLIER = 0xC6A4A7935BD1E995
 _UINT64_MAX = 0xFFFFFFFFFFFFFFFF
 _INT64_MAX = 0x7FFFFFFFFFFFFFFF
 _TOP_BITS = 0x8080808080808080
-_LOW_6_OF_16, _LOW_12_OF_32 = 0x003F003F003F003F, 0x00000FFF00000FFF
+_LOW_6_OF_16 = 0x003F003F003F003F
+_LOW_12_OF_32 = 0x00000FFF00000FFF
 _TOP_BITS_OF_6 = 0x8208208208200000
 _ALPHA = 0.721347520444481703680  # 1 / (2 ln 2)
 
-# By the first byte of a run. A CPU cannot predict whether the next one is a ZERO or a VAL.
+# The rank and the number of registers, by the first byte of a run. A table is faster than a branch, because a
+# CPU cannot predict whether the next run is a ZERO or a VAL.
 _RANKS = [(run >> 2 & 31) + 1 if run & _VAL else 0 for run in range(256)]
 _SPANS = [(run & 3) + 1 if run & _VAL else run + 1 for run in range(256)]
 
@@ -48,7 +53,8 @@ class CorruptSketchError(Exception):
 
 def murmur_hash_64a(text: bytes, seed: int) -> int:
     """Austin Appleby's MurmurHash2, 64-bit version, which is in the public domain."""
-    data, size = text, len(text)
+    data = text
+    size = len(text)
     state = seed ^ (size * _MULTIPLIER & _UINT64_MAX)
     word = 0
     for at in range(size):
@@ -73,6 +79,7 @@ def is_sketch(sketch: bytearray) -> bool:
 
 
 def _is_dense(sketch: bytearray) -> bool:
+    """Whether the header says dense. Raises CorruptSketchError if the size contradicts that."""
     if sketch[_ENCODING_AT]:
         return False
     if len(sketch) != _DENSE_SIZE:
@@ -84,9 +91,13 @@ def _is_dense(sketch: bytearray) -> bool:
 
 
 def add(sketch: bytearray, element: bytes, sparse_max_bytes: int) -> bool:
-    """Returns whether the sketch has changed. A corrupt one raises before it changes."""
+    """Add an element, and return whether the sketch has changed. A corrupt one raises before it changes.
+
+    The low 14 bits of the hash choose the register. The rank is 1 plus the trailing zeros of the rest.
+    """
     hashed = murmur_hash_64a(element, _SEED)
-    rest, rank = hashed >> 14, 1
+    rest = hashed >> 14
+    rank = 1
     while rank < _RANK_MAX and not rest & 1:
         rest >>= 1
         rank += 1
@@ -97,6 +108,7 @@ def _raise(sketch: bytearray, at: int, first: int, register: int, rank: int, max
     """Raise a register to at least this rank. A sketch becomes dense if it exceeds the sparse limits.
 
     The search in a sparse sketch starts with the run at byte `at`, which begins with register `first`.
+    Returns whether the register has changed.
     """
     if not _is_dense(sketch):
         if rank <= _RANK_MAX_SPARSE:
@@ -106,7 +118,8 @@ def _raise(sketch: bytearray, at: int, first: int, register: int, rank: int, max
         ranks = bytearray(_REGISTERS)
         merge_into(ranks, sketch)
         set_ranks(sketch, ranks)
-    at, shift = _HEADER_SIZE + register * 6 // 8, register * 6 % 8
+    at = _HEADER_SIZE + register * 6 // 8
+    shift = register * 6 % 8  # above 2, the register reaches into the next byte
     pair = sketch[at] | (sketch[at + 1] << 8 if shift > 2 else 0)
     if pair >> shift & 63 >= rank:
         return False
@@ -118,20 +131,30 @@ def _raise(sketch: bytearray, at: int, first: int, register: int, rank: int, max
 
 
 def _raise_sparse(sketch: bytearray, at: int, first: int, register: int, rank: int, max_bytes: int) -> int:
-    """Returns 1 if the register has changed, 0 if not, or `_NO_ROOM`."""
-    data, size = sketch, len(sketch)
-    previous, span = at, 0
+    """Raise a register of a sparse sketch, by splitting its run in up to three. See `_raise` for `at`.
+
+    Returns 1 if the register has changed, 0 if not, or `_NO_ROOM` if the sketch would exceed `max_bytes`.
+    """
+    data = sketch
+    size = len(sketch)
+    previous = at
+    span = 0
     while at < size:
         if _size_of(data[at]) == 2:  # a CPU predicts this branch, and would have to wait for a sum
-            span, following = _span_at(data, at, size), at + 2
+            span = _span_at(data, at, size)
+            following = at + 2
         else:
-            span, following = _SPANS[data[at]], at + 1
+            span = _SPANS[data[at]]
+            following = at + 1
         if register < first + span:
             break
-        first, previous, at = first + span, at, following
+        first += span
+        previous = at
+        at = following
     else:
         raise CorruptSketchError
-    old_rank, old_size = _RANKS[data[at]], min(_size_of(data[at]), size - at)
+    old_rank = _RANKS[data[at]]
+    old_size = min(_size_of(data[at]), size - at)
     if old_rank >= rank:
         return 0
     split = bytearray()
@@ -151,7 +174,8 @@ def _join(sketch: bytearray, at: int) -> None:
     for _ in range(_RUNS_TO_JOIN):
         if at + 1 >= len(sketch):
             return
-        run, following = sketch[at], sketch[at + 1]
+        run = sketch[at]
+        following = sketch[at + 1]
         span = (run & 3) + (following & 3) + 2
         if run & _VAL and run >> 2 == following >> 2 and span <= _VAL_MAX:
             sketch[at] = run & ~3 | span - 1
@@ -164,7 +188,7 @@ def _join(sketch: bytearray, at: int) -> None:
 
 
 def _size_of(run: int) -> int:
-    """In bytes. `run` is the first of them."""
+    """The size of a run in bytes, given its first byte. Only an XZERO has two."""
     return 2 if run >> 6 == 1 else 1
 
 
@@ -177,7 +201,7 @@ def _span_at(data: bytearray, at: int, size: int) -> int:
 
 
 def _append_run(runs: bytearray, rank: int, span: int) -> None:
-    """Use the shortest form."""
+    """Append `span` registers of one rank as a run in the shortest form, or nothing if `span` is 0."""
     if span > _ZERO_MAX:
         runs.append(_XZERO | span - 1 >> 8)
         runs.append(span - 1 & 255)
@@ -189,8 +213,10 @@ def check_runs(sketch: bytearray) -> None:
     """Raise CorruptSketchError unless the sketch has all registers."""
     if _is_dense(sketch):
         return
-    data, size = sketch, len(sketch)
-    at, registers = _HEADER_SIZE, 0
+    data = sketch
+    size = len(sketch)
+    at = _HEADER_SIZE
+    registers = 0
     while at < size and registers <= _REGISTERS:
         registers += _span_at(data, at, size)
         at += _size_of(data[at])
@@ -200,9 +226,12 @@ def check_runs(sketch: bytearray) -> None:
 
 def describe(sketch: bytearray) -> bytes:
     """The runs as text: `z:n` and `Z:n` for ZERO and XZERO, `v:rank,n` for VAL."""
-    words, at = [], _HEADER_SIZE
+    words = []
+    at = _HEADER_SIZE
     while at < len(sketch):
-        rank, span, size = _RANKS[sketch[at]], _span_at(sketch, at, len(sketch)), _size_of(sketch[at])
+        rank = _RANKS[sketch[at]]
+        span = _span_at(sketch, at, len(sketch))
+        size = _size_of(sketch[at])
         words.append(f"v:{rank},{span}" if rank else f"Z:{span}" if size == 2 else f"z:{span}")
         at += size
     return " ".join(words).encode()
@@ -220,12 +249,18 @@ def merged(sketch: bytearray, other: bytearray) -> bytearray:
     if not (_is_dense(sketch) and _is_dense(other)):
         raise ValueError("both sketches must be dense")
     union = sketch[:]
-    data, other_data, out, tops = sketch, other, union, _TOP_BITS_OF_6
+    data = sketch
+    other_data = other
+    out = union
+    tops = _TOP_BITS_OF_6
     lows = tops - (tops >> 5)
     for at in range(_DENSE_SIZE - 8, _HEADER_SIZE - 8, -6):
-        old, new = word_casts.load(data, at), word_casts.load(other_data, at)
-        changed, gain = old ^ new, (new | tops) - (old & lows)
-        wins = (gain ^ (gain ^ new) & changed) & tops
+        old = word_casts.load(data, at)
+        new = word_casts.load(other_data, at)
+        changed = old ^ new
+        gain = (new | tops) - (old & lows)
+        wins = (gain ^ (gain ^ new) & changed) & tops  # the top bit of each register where new >= old
+        # Widen these bits to masks of whole registers, and take `new` there.
         word_casts.store(out, at, old ^ changed & (wins | wins - (wins >> 5)))
     return union
 
@@ -236,16 +271,20 @@ def merged(sketch: bytearray, other: bytearray) -> bytearray:
 def merge_into(ranks: bytearray, sketch: bytearray) -> None:
     """Raise each of the ranks to that of the sketch's register."""
     _require_all(ranks)
-    data, size, out = sketch, len(sketch), ranks
+    data = sketch
+    size = len(sketch)
+    out = ranks
     if _is_dense(sketch):
         for group in range(_REGISTERS // 8):
             # Reading from two bytes earlier gives a whole word, which never passes the end.
             new = _spread(word_casts.load(data, _HEADER_SIZE - 2 + 6 * group) >> 16)
             word_casts.store(out, 8 * group, _greater(word_casts.load(out, 8 * group), new))
         return
-    at, first = _HEADER_SIZE, 0
+    at = _HEADER_SIZE
+    first = 0
     while at < size:
-        rank, span = _RANKS[data[at]], _span_at(data, at, size)
+        rank = _RANKS[data[at]]
+        span = _span_at(data, at, size)
         if first + span > _REGISTERS:
             raise CorruptSketchError
         if rank:
@@ -258,12 +297,14 @@ def merge_into(ranks: bytearray, sketch: bytearray) -> None:
 
 
 def raise_all(sketch: bytearray, ranks: bytearray, sparse_max_bytes: int) -> None:
-    """Raise the registers one by one, which keeps a sparse sketch sparse if it can."""
+    """Raise each register to at least its rank in `ranks`. Doing so one by one can keep a sketch sparse."""
     own = bytearray(_REGISTERS)
     merge_into(own, sketch)
     _require_all(ranks)
-    data, before = ranks, own
-    at, first = _HEADER_SIZE, 0
+    data = ranks
+    before = own
+    at = _HEADER_SIZE
+    first = 0
     for register in range(_REGISTERS):
         if data[register] <= before[register]:
             continue
@@ -272,7 +313,8 @@ def raise_all(sketch: bytearray, ranks: bytearray, sparse_max_bytes: int) -> Non
             end = first + _span_at(sketch, at, len(sketch))
             if end + max(_span_at(sketch, following, len(sketch)), _VAL_MAX) > register:
                 break
-            at, first = following, end
+            at = following
+            first = end
         _raise(sketch, at, first, register, ranks[register], sparse_max_bytes)
 
 
@@ -280,12 +322,16 @@ def set_ranks(sketch: bytearray, ranks: bytearray) -> None:
     """Give a sketch dense registers with these ranks."""
     _require_all(ranks)
     packed = bytearray(_DENSE_SIZE - _HEADER_SIZE)
-    data, out = ranks, packed
+    data = ranks
+    out = packed
     for group in range(_REGISTERS // 4):
-        at, first = 3 * group, 4 * group
+        at = 3 * group  # four registers fill three bytes
+        first = 4 * group
         bits = data[first] | data[first + 1] << 6 | data[first + 2] << 12 | data[first + 3] << 18
         if bits:
-            out[at], out[at + 1], out[at + 2] = bits & 255, bits >> 8 & 255, bits >> 16 & 255
+            out[at] = bits & 255
+            out[at + 1] = bits >> 8 & 255
+            out[at + 2] = bits >> 16 & 255
     sketch[_HEADER_SIZE:] = packed
     sketch[_ENCODING_AT] = 0
 
@@ -314,9 +360,10 @@ def _require_all(ranks: bytearray) -> None:
 
 def count(sketch: bytearray) -> int:
     """Estimate the cardinality of a sketch."""
-    data, size = sketch, len(sketch)
+    data = sketch
+    size = len(sketch)
     if _is_dense(sketch):
-        tallies = [0] * 256
+        tallies = [0] * 256  # a histogram of 64 ranks for each of the four registers in three bytes
         for at in range(_HEADER_SIZE, _DENSE_SIZE, 3):
             bits = data[at] | data[at + 1] << 8 | data[at + 2] << 16
             tallies[bits & 63] += 1
@@ -325,13 +372,16 @@ def count(sketch: bytearray) -> int:
             tallies[192 + (bits >> 18)] += 1
         return _from_tallies(tallies)
     histogram = [0] * 64
-    at, registers = _HEADER_SIZE, 0
+    at = _HEADER_SIZE
+    registers = 0
     while at < size and registers <= _REGISTERS:
         run = data[at]
         if _size_of(run) == 2:
-            span, at = _span_at(data, at, size), at + 2
+            span = _span_at(data, at, size)
+            at += 2
         else:
-            span, at = _SPANS[run], at + 1
+            span = _SPANS[run]
+            at += 1
         histogram[_RANKS[run]] += span
         registers += span
     if registers != _REGISTERS:
@@ -342,7 +392,8 @@ def count(sketch: bytearray) -> int:
 def estimate(ranks: bytearray) -> int:
     """Estimate the cardinality from the ranks. Most are 0 if they come from sparse sketches."""
     _require_all(ranks)
-    data, empty = ranks, 0
+    data = ranks
+    empty = 0
     tallies = [0] * 256
     for first in range(0, _REGISTERS, 8):
         if not word_casts.load(data, first):
@@ -358,13 +409,17 @@ def estimate(ranks: bytearray) -> int:
 
 
 def _from_tallies(tallies: list[int]) -> int:
-    """There are four histograms, because most ranks are the same, and a CPU waits for each increment."""
+    """Add up four histograms of 64 ranks each, and estimate the cardinality from the sum.
+
+    One histogram would be slower: most ranks are the same, and a CPU waits for each increment of a counter.
+    """
     for rank in range(64):
         tallies[rank] += tallies[64 + rank] + tallies[128 + rank] + tallies[192 + rank]
     return _from_histogram(tallies)
 
 
 def _from_histogram(histogram: list[int]) -> int:
+    """Estimate the cardinality from the number of registers of each rank, with Ertl's improved estimator."""
     size = float(_REGISTERS)
     total = size * _tau((size - histogram[_RANK_MAX]) / size)
     for rank in range(_RANK_MAX - 1, 0, -1):
@@ -380,7 +435,9 @@ def _sigma(share: float) -> float:
     """The correction term for empty registers."""
     if share == 1:
         return math.inf
-    weight, total, before = 1.0, share, -1.0
+    weight = 1.0
+    total = share
+    before = -1.0
     while total != before:
         share *= share
         before = total
@@ -393,7 +450,9 @@ def _tau(share: float) -> float:
     """The correction term for saturated registers."""
     if share in (0, 1):
         return 0.0
-    weight, total, before = 1.0, 1 - share, -1.0
+    weight = 1.0
+    total = 1 - share
+    before = -1.0
     while total != before:
         share = math.sqrt(share)
         before = total

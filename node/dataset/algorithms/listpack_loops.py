@@ -8,10 +8,21 @@ from collections.abc import Sequence
 
 Packed = bytes | bytearray
 
-_HEADER_BYTES, _END, _COUNT_UNKNOWN = 6, 0xFF, 0xFFFF
-_SHORT_TEXT, _INTEGER_13_BITS, _TEXT, _LONG_TEXT, _INTEGER_64_BITS = 0x80, 0xC0, 0xE0, 0xF0, 0xF4
-"""The least first byte of each kind of element."""
-_DELETED, _SAME_FIELDS = 1, 2
+_HEADER_BYTES = 6
+_END = 0xFF
+_COUNT_UNKNOWN = 0xFFFF
+
+# The least first byte of each kind of element. A byte below `_SHORT_TEXT` is an integer of seven bits.
+_SHORT_TEXT = 0x80
+_INTEGER_13_BITS = 0xC0
+_TEXT = 0xE0
+_LONG_TEXT = 0xF0
+_INTEGER_64_BITS = 0xF4
+
+# The flags of a stream entry. They take two bytes, with their trailing length.
+_DELETED = 1
+_SAME_FIELDS = 2
+
 _UINT64_MAX = (1 << 64) - 1
 
 
@@ -33,7 +44,8 @@ def text_at(packed: Packed, at: int) -> tuple[bytes, int]:
 def elements(blob: bytes) -> list[bytes]:
     """Check and decode a whole listpack. Raises ValueError if it is damaged."""
     data = blob
-    at, end = _HEADER_BYTES, _checked_end(data, len(blob))
+    at = _HEADER_BYTES
+    end = _checked_end(data, len(blob))
     found = []
     while at < end:
         following = _checked_following(data, at, end)
@@ -44,12 +56,14 @@ def elements(blob: bytes) -> list[bytes]:
 
 
 def _checked_end(data: Packed, size: int) -> int:
+    """Check the size in the header and the end marker, and return the marker's position."""
     if size <= _HEADER_BYTES or _unsigned(data, 0, 4) != size or data[size - 1] != _END:
         raise ValueError("the size or the end is wrong")
     return size - 1
 
 
 def _checked_following(data: Packed, at: int, end: int) -> int:
+    """Return where the next element begins, after checking this one's kind, size and trailing length."""
     size = 1 if data[at] < _SHORT_TEXT else 1 + (data[at] & 0x3F)
     if data[at] < _INTEGER_13_BITS and at + size < end and data[at + size] == size:
         return at + size + 1  # a small number or a short string, as most are
@@ -61,7 +75,7 @@ def _checked_following(data: Packed, at: int, end: int) -> int:
     at += size
     width = _back_length_bytes(size)
     if width > 1 and (size + 1) >> 7 * width and data[at] == 0:
-        width += 1  # the padded form
+        width += 1  # Redis up to 8.2 pads a length that fills its bytes exactly with a leading zero
     if at + width > end or not _is_back_length(data, at, size, width):
         raise ValueError("an entry's two lengths differ")
     return at + width
@@ -103,6 +117,7 @@ def _size(data: Packed, at: int) -> int:
 
 
 def _back_length_bytes(size: int) -> int:
+    """The width of the trailing length of an element of this size. Each byte holds seven bits."""
     width = 1
     while size >> 7 * width:
         width += 1
@@ -110,6 +125,7 @@ def _back_length_bytes(size: int) -> int:
 
 
 def _is_back_length(data: Packed, at: int, size: int, width: int) -> bool:
+    """Whether the `width` bytes at `at` encode `size`. All but the first have their top bit set."""
     for index in range(at + width - 1, at, -1):
         if data[index] != size & 127 | 128:
             return False
@@ -118,11 +134,13 @@ def _is_back_length(data: Packed, at: int, size: int, width: int) -> bool:
 
 
 def _following(data: Packed, at: int) -> int:
+    """Where the next element begins."""
     size = _size(data, at)
     return at + size + _back_length_bytes(size)
 
 
 def _integer(data: Packed, at: int) -> int:
+    """Decode an element that is an integer: of 7 bits, of 13 signed bits, or signed little-endian bytes."""
     first = data[at]
     if first < _SHORT_TEXT:
         return first
@@ -141,6 +159,7 @@ def _is_text(first: int) -> bool:
 
 
 def _text(data: Packed, at: int) -> bytes:
+    """Decode any element as a string. An integer gives its decimal digits."""
     first = data[at]
     if _is_text(first):
         text = data[at + _head_bytes(first) : at + _size(data, at)]
@@ -155,6 +174,8 @@ def _text(data: Packed, at: int) -> bytes:
 def id_at(packed: bytearray, offset: int, first_id: int) -> int:
     """The id of the entry at this offset, in a node that starts at `first_id`."""
     data = packed
+    if _integer(data, offset + 2) == 0 and _integer(data, _following(data, offset + 2)) == 0:
+        return first_id  # the usual first entry, without arithmetic on long integers
     return _id(data, offset, first_id >> 64, first_id & _UINT64_MAX)
 
 
@@ -164,19 +185,24 @@ def _id(data: Packed, offset: int, first_ms: int, first_sequence: int) -> int:
 
 
 def _part(data: Packed, at: int, base: int) -> int:
+    """One half of an id: `base` plus the delta at this position, modulo 2^64."""
     return base + _integer(data, at) & _UINT64_MAX
 
 
 def count_before(packed: bytearray, offsets: Sequence[int], first_id: int, entry_id: int) -> int:
     """How many of the entries at these offsets have a smaller id than `entry_id`, which is a valid one."""
     data = packed
-    first_ms, first_sequence = first_id >> 64, first_id & _UINT64_MAX
-    wanted_ms, wanted_sequence = entry_id >> 64, entry_id & _UINT64_MAX
-    low, high = 0, len(offsets)
+    first_ms = first_id >> 64
+    first_sequence = first_id & _UINT64_MAX
+    wanted_ms = entry_id >> 64
+    wanted_sequence = entry_id & _UINT64_MAX
+    low = 0
+    high = len(offsets)
     while low < high:
         middle = (low + high) >> 1
         at = offsets[middle] + 2
-        ms, sequence = _part(data, at, first_ms), _part(data, _following(data, at), first_sequence)
+        ms = _part(data, at, first_ms)
+        sequence = _part(data, _following(data, at), first_sequence)
         if ms < wanted_ms or (ms == wanted_ms and sequence < wanted_sequence):
             low = middle + 1
         else:
@@ -189,17 +215,18 @@ def entries_at(
 ) -> list[tuple[int, list[bytes]]]:
     """The id and the alternating fields and values of the entry at each offset."""
     data = packed
-    first_ms, first_sequence = first_id >> 64, first_id & _UINT64_MAX
+    first_ms = first_id >> 64
+    first_sequence = first_id & _UINT64_MAX
     found = []
     for offset in offsets:
-        at = _following(data, _following(data, offset + 2))
+        at = _following(data, _following(data, offset + 2))  # after the flags and the two deltas
         pairs = []
         if data[offset] & _SAME_FIELDS:
             for name in fields:
                 pairs.append(name)
                 pairs.append(_text(data, at))
                 at = _following(data, at)
-        else:
+        else:  # the number of fields comes first
             for _ in range(2 * _integer(data, at)):
                 at = _following(data, at)
                 pairs.append(_text(data, at))
@@ -212,12 +239,15 @@ class _Walk:
 
     def __init__(self, blob: bytes) -> None:
         self.data = blob
-        self.at, self.end, self.count = _HEADER_BYTES, _checked_end(self.data, len(blob)), 0
+        self.at = _HEADER_BYTES
+        self.end = _checked_end(self.data, len(blob))
+        self.count = 0
 
     def skip(self) -> int:
-        """Returns where the element was."""
+        """Check and pass one element, and return its position."""
         at = self.at
-        self.at, self.count = _checked_following(self.data, at, self.end), self.count + 1
+        self.at = _checked_following(self.data, at, self.end)
+        self.count += 1
         if self.at - at > 127 and self.at != _following(self.data, at):
             raise ValueError("a length is padded")
         return at
@@ -229,6 +259,7 @@ class _Walk:
         return _integer(self.data, at)
 
     def size(self) -> int:
+        """Read an integer that counts elements, and so cannot exceed the size of the listpack."""
         number = self.integer()
         if not 0 <= number <= self.end:
             raise ValueError("a count is impossible")
@@ -239,17 +270,26 @@ def index_node(blob: bytes, first_id: int) -> tuple[list[bytes], int, list[int],
     """Check the listpack of a stream node. Raises ValueError if it is damaged or unusual.
 
     Returns the node's fields, where its entries start, the offsets of the live ones from there, the number of
-    deleted ones, their `more_elements`, and the last id.
+    deleted ones, the elements beyond what all entries would have with the node's fields, and the last id.
     """
     walk = _Walk(blob)
-    live, deleted, width = walk.size(), walk.size(), walk.size()
+    live = walk.size()
+    deleted = walk.size()
+    width = walk.size()
     fields = [_text(walk.data, walk.skip()) for _ in range(width)]
-    is_valid = walk.integer() == 0
-    first_ms, first_sequence = first_id >> 64, first_id & _UINT64_MAX
-    last_ms, last_sequence = first_ms, first_sequence
-    start, entries, more_elements, offsets = walk.at, 0, 0, []
+    is_valid = walk.integer() == 0  # a zero ends the header
+    first_ms = first_id >> 64
+    first_sequence = first_id & _UINT64_MAX
+    last_ms = first_ms
+    last_sequence = first_sequence
+    start = walk.at
+    entries = 0
+    more_elements = 0
+    offsets = []
     while is_valid and walk.at < walk.end:
-        offset, before, flags = walk.at, walk.count, walk.integer()
+        offset = walk.at
+        before = walk.count
+        flags = walk.integer()
         ms = first_ms + walk.integer() & _UINT64_MAX
         sequence = first_sequence + walk.integer() & _UINT64_MAX
         texts = width if flags & _SAME_FIELDS else 2 * walk.size()
@@ -258,13 +298,16 @@ def index_node(blob: bytes, first_id: int) -> tuple[list[bytes], int, list[int],
         own_elements = walk.count - before
         is_later = ms > last_ms or (ms == last_ms and sequence > last_sequence)
         is_first = entries == 0 and ms == last_ms and sequence == last_sequence
+        # The ids must rise, only the two known flags may be set, and an entry ends with its element count.
         is_valid = (is_later or is_first) and walk.data[offset] < 4 and walk.integer() == own_elements
         if not flags & _DELETED:
             offsets.append(offset - start)
-        last_ms, last_sequence, entries = ms, sequence, entries + 1
-        more_elements += own_elements - 3 - width
+        last_ms = ms
+        last_sequence = sequence
+        entries += 1
+        more_elements += own_elements - 3 - width  # 3: the flags and the two deltas
     _check_count(walk.data, walk.count)
     if not is_valid or len(offsets) != live or entries != live + deleted:
         raise ValueError("the entries do not agree with each other")
-    high = last_ms
+    high = last_ms  # in the compiled module, this makes it a Python integer, which the shift cannot overflow
     return fields, start, offsets, deleted, more_elements, high << 64 | last_sequence

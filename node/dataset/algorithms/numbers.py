@@ -79,6 +79,7 @@ def parse_plain_decimal(text: bytes) -> float | None:
 if IS_COMPILED and not TYPE_CHECKING:
     from shoal.node.dataset.native import integers
 
+    as_int64 = integers.as_int64
     parse_integer = integers.parse_integer
     require_integer = integers.require_integer
     parse_plain_decimal = integers.parse_plain_decimal
@@ -106,7 +107,7 @@ def parse_float(text: bytes) -> float | None:
     if number and not math.isinf(number):
         return number
     if math.isinf(number):
-        return number if b"n" in text.lower() else None
+        return number if b"n" in text.lower() else None  # "inf" is valid, and an overflow is not
     is_too_small = any(digit in _NOT_ZERO for digit in text.lower().partition(b"e")[0])
     return None if is_too_small else number
 
@@ -154,7 +155,7 @@ def parse_long_double(text: bytes) -> Fraction | float | None:
         return None if double is None else Fraction(double)
     if not _FLOAT.match(text):
         return None
-    if b"n" in text.lower():
+    if b"n" in text.lower():  # "inf" or "infinity"
         return float(text)
     number = Fraction(Decimal(text.decode()))  # Decimal reads any number of digits, int does not
     rounded = as_long_double(number)
@@ -189,6 +190,7 @@ def as_long_double(number: Fraction) -> Fraction:
     if not number:
         return number
     exponent = number.numerator.bit_length() - number.denominator.bit_length()
+    # The bit lengths give the magnitude only within a factor of two, so one of two shifts leaves 64 bits.
     for shift in (64 - exponent, 63 - exponent):
         scaled = number * Fraction(2) ** shift
         if abs(scaled) < 1 << 64:

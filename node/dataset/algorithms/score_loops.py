@@ -1,13 +1,15 @@
 # cython: annotation_typing=False
 """Combines the scores of one more source with those so far, for ZUNION and ZINTER.
 
-As in Redis, a result that is not a number counts as 0. It comes from infinity times 0, or minus infinity.
+As in Redis, a result that is not a number counts as 0. It comes from infinity times 0, or from inf - inf.
 """
 
 import math
 from collections.abc import Iterable
 
-SUM, MIN, MAX = 0, 1, 2
+SUM = 0
+MIN = 1
+MAX = 2
 
 
 def unite(

@@ -47,12 +47,13 @@ def set_idle_seconds(database: Database, key: bytes, seconds: int) -> None:
 
 
 def skip_time(keyspace: Keyspace, milliseconds: int) -> None:
-    """Add to the idle time of every key. This visits none, because tests do it in loops."""
+    """Add to the idle time of every key, for tests. It only records the skip, since tests do it in loops."""
     skips = keyspace.skips
     skips.append((keyspace.steady_ms, milliseconds + (skips[-1][1] if skips else 0)))
 
 
 def _skipped_since(keyspace: Keyspace, steady_ms: int) -> int:
+    """Return the milliseconds that tests have skipped at or after this time."""
     if not (skips := keyspace.skips):
         return 0
     earlier = bisect_left(skips, (steady_ms, 0))

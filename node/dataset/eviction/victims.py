@@ -41,10 +41,12 @@ def victims(keyspace: Keyspace, rng: Random, policy: str, samples: int, count: i
         return _next_to_expire(list(sizes), count)
     if order == "random":
         return _random_keys(sizes, rng, count, only_expiring)
-    draws, total = max(count * samples, MIN_DRAWS), sum(sizes.values())
+    draws = max(count * samples, MIN_DRAWS)
+    total = sum(sizes.values())
     candidates: list[tuple[int, bytes, Database]] = []
     for database, size in sizes.items():
-        coldest = _coldest(database, rng, -(-draws * size // total), count, only_expiring)
+        share = -(-draws * size // total)  # in proportion to its keys, rounded up
+        coldest = _coldest(database, rng, share, count, only_expiring)
         candidates += zip(coldest.values(), coldest, repeat(database))
     candidates.sort(key=itemgetter(0), reverse=True)
     runs = groupby(candidates[:count], itemgetter(2))
@@ -52,6 +54,7 @@ def victims(keyspace: Keyspace, rng: Random, policy: str, samples: int, count: i
 
 
 def _next_to_expire(databases: list[Database], count: int) -> Iterator[Victims]:
+    """Yield the key with the earliest expiry, up to `count` times. The caller deletes each one in turn."""
     for _ in range(count):
         earliest: tuple[int, Database, bytes] | None = None
         for database in databases:

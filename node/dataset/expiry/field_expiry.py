@@ -46,8 +46,10 @@ class ExpiringHashes(ExpiryIndex, KeyIndex):
             return [heap.pieces for heap in super().pieces()]
 
     def put(self, key: bytes, value: Value) -> None:
+        """List a hash by its earliest field expiry, or unlist it if it has none."""
         assert isinstance(value, ExpiringHash)
-        slot, next_ms = key_slot(key), value.expiries.next_ms()
+        slot = key_slot(key)
+        next_ms = value.expiries.next_ms()
         if next_ms is None:
             self.discard(slot, key)
         else:
@@ -120,7 +122,8 @@ def expire_due_fields(database: HashStore, limit: int) -> int:
 
     A hash that was listed too early counts as one field.
     """
-    now_ms, expired = database.keyspace.now_ms, 0
+    now_ms = database.keyspace.now_ms
+    expired = 0
     while expired < limit:
         key = database.expiring_hashes.pop_due(now_ms)
         if key is None:

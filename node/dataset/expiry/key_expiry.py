@@ -26,6 +26,7 @@ more often.
 """
 
 ORDER_LIMIT = 4 * GROUP_COUNT
+"""The heap of groups is rebuilt, without its stale entries, when it grows beyond this."""
 
 
 def slots_of_group(group: int) -> range:
@@ -61,11 +62,13 @@ class ExpiryIndex:
         self._rebuild_order()
 
     def set(self, slot: int, key: bytes, at_ms: int) -> None:
+        """Set a key's expiry. Its group gets a new entry in `_order` if that is now the group's earliest."""
         group = slot >> GROUP_SHIFT
         heap = self.heaps[group]
         if heap is None:
             heap = self.heaps[group] = self.heap_class()
-        before = len(at := heap.at)
+        at = heap.at
+        before = len(at)
         is_earliest = heap.set(key, at_ms)
         self.count += len(at) - before
         if is_earliest and group not in self._paused:
@@ -108,10 +111,12 @@ class ExpiryIndex:
         found = self.next(now_ms)
         if found is None:
             return None
-        self.discard(self._order[0][1] << GROUP_SHIFT, found[1])
+        _, group = self._order[0]  # `next` has left the key's group on top
+        self.discard(group << GROUP_SHIFT, found[1])
         return found[1]
 
     def _rebuild_order(self) -> None:
+        """Rebuild the heap of groups, with one exact entry for each group that is not paused."""
         nexts = [
             (_next_of(heap), group) for group, heap in enumerate(self.heaps) if group not in self._paused
         ]
@@ -141,7 +146,8 @@ class ExpiryIndex:
 
     def check(self) -> None:
         """Check that the heap of groups finds the earliest expiry."""
-        order, first = self._order, dict[int, int]()
+        order = self._order
+        first: dict[int, int] = {}
         for at_ms, group in order:
             first[group] = min(at_ms, first.get(group, at_ms))
         in_order = all(order[(index - 1) >> 1] <= order[index] for index in range(1, len(order)))

@@ -49,7 +49,10 @@ class LiveFields:
         return cursor, [field for field in fields if field in self]
 
     def random_picks(self, rng: Random, count: int) -> list[bytes]:
-        """Draw until enough live fields are found. Copy them only if they are rare, or most are wanted."""
+        """Sample `count` distinct live fields, or `-count` with repeats if it is negative.
+
+        This draws until it has enough. It copies the live fields only if they are rare, or most are wanted.
+        """
         wanted = abs(count)
         if 2 * wanted <= len(self._value):
             draws = (self._value.random_key(rng) for _ in range(_DRAWS_PER_PICK * wanted))

@@ -44,11 +44,15 @@ def newer_streams(database: StreamStore) -> NewerStreams | None:
 
 
 def list_stream(database: StreamStore, key: bytes, stream: Stream) -> None:
-    """Call this when a stream has got its first message, its limits or a released entry."""
+    """List a stream, and schedule its next visit unless an earlier one is scheduled.
+
+    Call this when a stream has got its first message, its limits or a released entry.
+    """
     if (index := newer_streams(database)) is None:
         database.indexes.on_demand.append(NewerStreams)
         index = cast(NewerStreams, database.indexes.add(NewerStreams))
-    slot, at_ms = key_slot(key), database.keyspace.now_ms + VISIT_EVERY_MS
+    slot = key_slot(key)
+    at_ms = database.keyspace.now_ms + VISIT_EVERY_MS
     if stream.producers is not None:
         at_ms = min(at_ms, stream.producers.next_ms() or at_ms)
     if not index.is_due(slot, key, at_ms):
@@ -61,8 +65,12 @@ def has_newer_streams(database: StreamStore) -> bool:
 
 
 def visit_due_streams(database: StreamStore, limit: int) -> bool:
-    """Work for about `limit` streams or messages. Returns whether more may be due."""
-    index, now_ms = newer_streams(database), database.keyspace.now_ms
+    """Free the expired messages of the streams that are due, and list again those that still need it.
+
+    This works for about `limit` streams or messages, and returns whether more may be due.
+    """
+    index = newer_streams(database)
+    now_ms = database.keyspace.now_ms
     while index is not None and limit > 0 and (key := index.pop_due(now_ms)) is not None:
         limit -= 1
         if not isinstance(stream := database.stored(key), Stream):

@@ -1,15 +1,32 @@
-"""The parsers of `algorithms/numbers.py` that nearly every handler calls."""
+"""The conversions of `algorithms/numbers.py` and `types/stream_ids.py` that many handlers call."""
 
 from cpython.conversion cimport PyOS_string_to_double
-from libc.stdint cimport int64_t
+from cpython.long cimport PyLong_AsLongLongAndOverflow, PyLong_AsUnsignedLongLongMask
+from libc.stdint cimport int64_t, uint64_t
 
 from shoal.node.resp.native cimport buffer
-from shoal.node.resp.native.buffer cimport Slice
+from shoal.node.resp.native.buffer cimport MAX_INTEGER_BYTES, Slice, format_integer, to_bytes
 
 from shoal.node.resp.replies import NOT_AN_INTEGER, CommandError
 
 cdef enum:
     MAX_PLAIN_BYTES = 32
+
+
+def as_int64(number, /):
+    return <int64_t>PyLong_AsUnsignedLongLongMask(number)
+
+
+def format_id(entry_id, /):
+    cdef char[2 * MAX_INTEGER_BYTES + 1] space
+    cdef int overflows
+    cdef int64_t milliseconds = PyLong_AsLongLongAndOverflow(entry_id >> 64, &overflows)
+    cdef int64_t sequence = <int64_t>PyLong_AsUnsignedLongLongMask(entry_id)
+    if overflows or sequence < 0:
+        return b"%d-%d" % (entry_id >> 64, <uint64_t>sequence)
+    cdef Py_ssize_t dash = format_integer(space, milliseconds).size
+    space[dash] = c'-'
+    return to_bytes(Slice(&space[0], dash + 1 + format_integer(&space[dash + 1], sequence).size))
 
 
 cpdef parse_integer(text):

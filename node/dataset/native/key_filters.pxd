@@ -7,6 +7,7 @@ cimport cython
 cdef class KeyFilter:
     cdef tuple _types, _lengths
     cdef frozenset _prefixes
+    cdef dict _classes
     cdef object _exact_keys
 
     cpdef bint has_key(self, key) except -1

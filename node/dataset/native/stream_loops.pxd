@@ -34,6 +34,8 @@ cdef class StreamEntries:
 
     cpdef deliver(self, PendingLists group, entry_id)
     cpdef deliver_all(self, PendingLists group, list ids)
+    cpdef lag(self, PendingLists group)
+    cpdef count_added_until(self, entry_id)
     cpdef bint _has_gaps_from(self, entry_id) except -1
 
     @cython.locals(node=Node)

@@ -27,7 +27,9 @@ class _Remains:
     __slots__ = ("pieces", "size", "value_id")
 
     def __init__(self, pieces: list[object], size: int, value_id: int | None = None) -> None:
-        self.pieces, self.size = pieces, size
+        self.pieces = pieces
+        self.size = size
+        """An estimate of the memory that is left."""
         self.value_id = value_id
         """None once the value itself is dropped."""
 
@@ -36,7 +38,9 @@ class _Remains:
         return cls([partial(type_of(value).pieces, value)], value_bytes(value), id(value))
 
     def free_piece(self) -> None:
-        piece, self.value_id = self.pieces.pop(), None
+        """Drop the last piece, or expand it if it can be called. All pieces are assumed to be of one size."""
+        piece = self.pieces.pop()
+        self.value_id = None
         if callable(piece):
             self.pieces += piece()
         else:
@@ -44,16 +48,17 @@ class _Remains:
 
 
 class DiscardedValues:
-    """The compiled store reports its large values here. The pure one frees them at once."""
+    """The queue of values to free. The compiled store adds its large ones; the pure one frees them itself."""
 
     def __init__(self) -> None:
         self._remains: list[_Remains] = []
         """The last is freed first. If RENAME has stored it again, that costs nothing."""
         self._in_snapshots: list[_Remains] = []
-        """Their snapshot would free them in one piece if it had the last reference."""
+        """The values that wait for a snapshot. It would free them in one piece if it had them last."""
         self._size = 0
         """The memory of `_remains`."""
         self._data_bytes = 0
+        """The size of the data when it was last seen, so that `keep_up` can tell how much it has grown."""
 
     def __len__(self) -> int:
         return len(self._remains) + len(self._in_snapshots)
@@ -61,6 +66,7 @@ class DiscardedValues:
     def add(self, values: Iterable[Value], data_bytes: int, held_values: Container[int]) -> None:
         """Take values that have just left the data. `held_values` has the ids of those in snapshots."""
         added = list(map(_Remains.of, values))
+        # The values have left `data_bytes`. Adding them back shows how much the other data has grown.
         self.keep_up(data_bytes + sum(each.size for each in added if each.value_id not in held_values))
         self._data_bytes = data_bytes
         self._place(added, held_values)
@@ -78,10 +84,12 @@ class DiscardedValues:
 
     def resume(self, held_values: Container[int]) -> None:
         """Go on with the values that no snapshot holds now."""
-        waiting, self._in_snapshots = self._in_snapshots, []
+        waiting = self._in_snapshots
+        self._in_snapshots = []
         self._place(waiting, held_values)
 
     def _place(self, added: list[_Remains], held_values: Container[int]) -> None:
+        """Queue each value to be freed, or set it aside if a snapshot holds it."""
         for remains in added:
             if remains.value_id in held_values:
                 self._in_snapshots.append(remains)
@@ -91,12 +99,14 @@ class DiscardedValues:
 
     def keep_up(self, data_bytes: int) -> None:
         """Free as much as the data has grown since the last call."""
-        allowed, self._data_bytes = self._size - (data_bytes - self._data_bytes), data_bytes
+        growth = data_bytes - self._data_bytes
+        allowed = self._size - growth
+        self._data_bytes = data_bytes
         while self._size > allowed and self.free_piece():
             pass
 
     def free_piece(self) -> bool:
-        """Returns False if nothing can be freed now."""
+        """Free one piece of the newest value. Returns False if nothing can be freed now."""
         if not self._remains:
             return False
         remains = self._remains[-1]

@@ -63,7 +63,9 @@ class KeyCursor:
 
     def advance(self, budget: int) -> Record | None:
         """Fill `strings` up to about `budget` bytes. Returns the first key that does not belong there."""
-        budget, max_skipped, record = min(budget, MAX_BATCH_BYTES), self.skipped + MAX_BATCH_KEYS, None
+        budget = min(budget, MAX_BATCH_BYTES)
+        max_skipped = self.skipped + MAX_BATCH_KEYS
+        record = None
         while record is None and self.strings.size < budget and self.skipped < max_skipped:
             if not self._rest:
                 if not self._ahead:
@@ -73,6 +75,7 @@ class KeyCursor:
         return record
 
     def _enter_next_slot(self) -> None:
+        """Take the keys of the next slot, except those that have changed since the cursor was opened."""
         self._slot, changed = self._ahead.popitem()
         self._rest = self._store.tables[self._slot].copy()
         for key in changed or ():
@@ -80,7 +83,8 @@ class KeyCursor:
             self.skipped += 1
 
     def take_strings(self) -> StringBatch:
-        strings, self.strings = self.strings, StringBatch()
+        strings = self.strings
+        self.strings = StringBatch()
         return strings
 
     def close(self) -> None:
@@ -88,7 +92,10 @@ class KeyCursor:
         self._store.cursors.remove(self)
 
     def preserve(self, slot: int, key: bytes) -> bool:
-        """See `KeyStore.preserve`, the only caller."""
+        """Deliver a key that is about to change, unless it was delivered or is newer than the cursor.
+
+        Returns whether the snapshot must write now: `early` has a record, or `strings` is full.
+        """
         if slot in self._ahead:
             changed = self._ahead[slot] = self._ahead[slot] or {}
             value = None if key in changed else self._store.tables[slot].get(key)
@@ -103,10 +110,12 @@ class KeyCursor:
         return len(self.strings.pairs) >= MAX_BATCH_KEYS or self.strings.size >= MAX_BATCH_BYTES
 
     def _deliver(self, slot: int, keys: dict[bytes, Value], budget: int) -> Record | None:
-        """Move keys to `strings` until the budget is spent, or until one needs a record."""
+        """Move short strings to `strings` until the budget is spent. Stops at another key, and returns it."""
         expiries = self._store.expiries.group_table(slot)
         saves_access = self._store.keyspace.saves_access_info
-        pairs, size, record = self.strings.pairs, 0, None
+        pairs = self.strings.pairs
+        size = 0
+        record = None
         while keys and size < budget:
             key, value = keys.popitem()
             if type(value) is not bytes or len(value) >= SHORT_BYTES or saves_access or key in expiries:
@@ -118,7 +127,9 @@ class KeyCursor:
         return record
 
     def _access(self, key: bytes) -> AccessInfo:
-        keyspace, last_access = self._store.keyspace, self._store.last_access(key)
+        """Return what a snapshot stores for eviction: the LFU counter if there is one, else the idle time."""
+        keyspace = self._store.keyspace
+        last_access = self._store.last_access(key)
         assert last_access is not None
         idle_ms = max(keyspace.steady_ms - last_access[0], 0)
         if keyspace.lfu_settings is None:

@@ -29,16 +29,19 @@ _NO_SIZES = [0] * SLOT_COUNT
 
 
 class KeySizes:
-    """Its methods that change the count return the difference."""
+    """Counts the memory of a store's keys. The methods that change the count return the difference."""
 
     def __init__(self, expiries: ExpiryIndex) -> None:
         self._expiries = expiries
-        self.total = self.expiring = 0
+        self.total = 0
+        self.expiring = 0
+        """The part of `total` that the keys with an expiry take."""
         self.by_slot = _NO_SIZES
         self.by_group: defaultdict[int, dict[bytes, int]] = defaultdict(dict)
         """The last count of each value that is not a `bytes`."""
 
     def of_key(self, slot: int, key: bytes, value: Value, *, expires: bool) -> int:
+        """Return the memory of a key and its value. A mutable value has the size of its last count."""
         if type(value) is bytes:
             size = STRING_BYTES + len(value)
         else:
@@ -70,6 +73,7 @@ class KeySizes:
             del self.by_group[group]
 
     def _add(self, slot: int, added: int) -> int:
+        """Add to the count of a slot and to the total. A slot with keys also counts `SLOT_BYTES`."""
         if self.by_slot is _NO_SIZES:
             self.by_slot = _NO_SIZES.copy()
         before = self.by_slot[slot]

@@ -3,7 +3,8 @@
 Each hash slot has its own table, also without cluster mode. So the cost of listing, deleting or migrating a
 slot depends only on its own size. Expiries and last accesses are kept per group of slots (`key_expiry.py`).
 
-The hot methods compute the slot of an untagged key inline: calling `key_slot` would make a GET 10% slower.
+The hot methods compute the slot of an untagged key inline, as its CRC16 modulo 16,384: calling `key_slot`
+would make a GET 10% slower.
 """
 
 from __future__ import annotations
@@ -51,6 +52,7 @@ class KeyStore:
         self._size = 0
         self._sizes = KeySizes(self.expiries)
         self._access_times = [_NO_NUMBERS] * GROUP_COUNT
+        """For each group of slots, the `steady_ms` of each key's last access. It has all keys of a group."""
         self._frequencies = [_NO_NUMBERS] * GROUP_COUNT
         """The LFU counters at the last access. A key without an entry has the initial count."""
 
@@ -72,7 +74,8 @@ class KeyStore:
     def touch(self, key: bytes, /) -> Value | None:
         """`peek`, and record an access if there is a value."""
         slot = crc_hqx(key, 0) & 16383 if BRACE not in key else key_slot(key)
-        value, keyspace = self.tables[slot].get(key), self.keyspace
+        value = self.tables[slot].get(key)
+        keyspace = self.keyspace
         if value is None or (self.expiries.count and self.expiries.is_due(slot, key, keyspace.now_ms)):
             return None
         if keyspace.lfu_settings is not None:
@@ -83,7 +86,8 @@ class KeyStore:
     def put(self, key: bytes, value: Value, expiry_ms: int | None, /) -> bool:
         """Add or overwrite a key, and record an access. Returns whether the key is new."""
         slot = crc_hqx(key, 0) & 16383 if BRACE not in key else key_slot(key)
-        table, keyspace = self.tables[slot], self.keyspace
+        table = self.tables[slot]
+        keyspace = self.keyspace
         is_new = key not in table
         keyspace.data_bytes += self._sizes.change(slot, key, table.get(key), value)
         if is_new:
@@ -113,7 +117,8 @@ class KeyStore:
     def remove(self, key: bytes, /) -> None:
         """Delete a key. Raises KeyError if it is missing."""
         slot = key_slot(key)
-        table, group = self.tables[slot], slot >> GROUP_SHIFT
+        table = self.tables[slot]
+        group = slot >> GROUP_SHIFT
         del self._access_times[group][key]
         self._frequencies[group].pop(key, None)
         self._set_expiry(slot, key, None)
@@ -159,7 +164,7 @@ class KeyStore:
         return None if steady_ms is None else (steady_ms, self._frequencies[group].get(key, NEW))
 
     def set_last_access(self, key: bytes, steady_ms: int, frequency: int, /) -> None:
-        """Does nothing if the key is missing."""
+        """Set the time of a key's last access and its LFU counter. Does nothing if the key is missing."""
         group = key_slot(key) >> GROUP_SHIFT
         if key in self._access_times[group]:
             self._access_times[group][key] = steady_ms
@@ -167,14 +172,17 @@ class KeyStore:
                 self._frequencies[group][key] = frequency
 
     def _count_access(self, group: int, key: bytes, settings: LfuSettings) -> None:
+        """Decay a key's LFU counter by its idle time, then count one access."""
         frequencies = self._frequencies[group]
         idle_ms = self.keyspace.steady_ms - self._access_times[group][key]
         frequencies[key] = settings.increased(settings.decayed(frequencies.get(key, NEW), idle_ms))
 
     def _open_slot(self, slot: int) -> Table[Value]:
+        """Give an empty slot a table of its own, in place of the shared empty one, and return it."""
         group = slot >> GROUP_SHIFT
         if self._access_times[group] is _NO_NUMBERS:
-            self._access_times[group], self._frequencies[group] = {}, {}
+            self._access_times[group] = {}
+            self._frequencies[group] = {}
         if self.tables is _NO_TABLES:
             self.tables = _NO_TABLES.copy()
         self.tables[slot] = Table()
@@ -227,12 +235,13 @@ class KeyStore:
         return self.expiries.group_table(key_slot(key)).get(key) if self.expiries.count else None
 
     def set_expiry(self, key: bytes, expiry_ms: int | None, /) -> None:
-        """Does nothing if the key is missing."""
+        """Set a key's expiry, or remove it with None. Does nothing if the key is missing."""
         slot = key_slot(key)
         if key in self.tables[slot]:
             self._set_expiry(slot, key, expiry_ms)
 
     def _set_expiry(self, slot: int, key: bytes, expiry_ms: int | None) -> None:
+        """Update the index of expiries, and the memory count if the key gains or loses its expiry."""
         before = self.expiries.count
         if expiry_ms is None:
             self.expiries.discard(slot, key)
@@ -279,12 +288,13 @@ class KeyStore:
 
     def coldness(self, key: bytes, /) -> int:
         """Rank an existing key for eviction: by its LFU counter if there is one, then by its idle time."""
-        group, settings = key_slot(key) >> GROUP_SHIFT, self.keyspace.lfu_settings
+        group = key_slot(key) >> GROUP_SHIFT
+        settings = self.keyspace.lfu_settings
         idle_ms = max(self.keyspace.steady_ms - self._access_times[group][key], 0)
         if settings is None:
             return idle_ms
-        rarity = MAX_COUNT - settings.decayed(self._frequencies[group].get(key, NEW), idle_ms)
-        return (rarity << IDLE_BITS) + idle_ms
+        inverse_count = MAX_COUNT - settings.decayed(self._frequencies[group].get(key, NEW), idle_ms)
+        return (inverse_count << IDLE_BITS) + idle_ms
 
     def coldest(self, rng: Random, draws: int, count: int, /, *, only_expiring: bool) -> dict[bytes, int]:
         """Draw a sample, and return up to `count` of its keys with the greatest `coldness`."""
@@ -311,12 +321,15 @@ class KeyStore:
         return len(self.tables[slot])
 
     def scan_slot(self, slot: int, cursor: int, count: int, /) -> tuple[int, list[bytes]]:
-        """See `Table.scan`."""
+        """Return the next cursor and about `count` keys of a slot. A scan starts and ends with cursor 0."""
         table = self.tables[slot]
         return (0, list(table)) if cursor == 0 and count >= len(table) else table.scan(cursor, count)
 
     def whole_slots(self, slot: int, count: int, /) -> tuple[int, list[bytes]]:
-        """Take the keys of consecutive slots while at most `count` result. Also returns the slot after."""
+        """Take all keys of the slots from `slot` on, as long as at most `count` result.
+
+        Returns the slot at which to continue, and the keys.
+        """
         keys: list[bytes] = []
         while (found := self.next_slot(slot)) is not None and len(keys) + len(self.tables[found]) <= count:
             keys += self.tables[found]
@@ -344,7 +357,8 @@ class KeyStore:
 
     def preserve(self, key: bytes, /) -> bool:
         """Deliver a key to the cursors that still need it. Returns whether one must be emptied now."""
-        slot, must_write = key_slot(key), False
+        slot = key_slot(key)
+        must_write = False
         for cursor in self.cursors:
             must_write |= cursor.preserve(slot, key)
         return must_write
@@ -354,7 +368,8 @@ class KeyStore:
     ) -> list[bytes]:
         """Add new keys, and return those left out as expired. Raises KeyError for a key that exists.
 
-        Each of `values` that is not None takes the place of its key's string.
+        Each of `values` that is not None takes the place of its key's string. A pure batch has no expiries,
+        so this implementation leaves out nothing.
         """
         for (key, text), other in zip(strings.pairs, values, strict=True):
             value = text if other is None else other

@@ -12,7 +12,8 @@ SHORT_BYTES = 1024
 FRAMING_BYTES = 3
 """The least that RDB data needs for a key's type and its two lengths."""
 
-MAX_BATCH_KEYS, MAX_BATCH_BYTES = 512, 32 * 1024
+MAX_BATCH_KEYS = 512
+MAX_BATCH_BYTES = 32 * 1024
 """A snapshot writes a batch once it reaches one of these limits."""
 
 

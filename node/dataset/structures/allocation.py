@@ -5,7 +5,8 @@ from __future__ import annotations
 from sys import getsizeof
 
 STEP_BYTES = 16
-LARGEST_POOLED_BYTES, HEADER_BYTES = 512, 8
+LARGEST_POOLED_BYTES = 512
+HEADER_BYTES = 8
 """CPython pools small objects. Larger ones come from the C library, which adds a header."""
 
 POINTER_BYTES = 8
@@ -19,4 +20,4 @@ DICT_ITEM_BYTES = 36
 def allocated(size: int) -> int:
     """Return the memory that an allocation of this size takes."""
     header = HEADER_BYTES if size > LARGEST_POOLED_BYTES else 0
-    return size + header + STEP_BYTES - 1 & -STEP_BYTES
+    return size + header + STEP_BYTES - 1 & -STEP_BYTES  # rounded up to a multiple of the step

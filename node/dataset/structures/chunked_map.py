@@ -75,10 +75,13 @@ class ChunkedMap(chunk_loops.SortedChunks, MutableMapping[K, V], Generic[K, V]):
                 return
 
     def copy(self) -> ChunkedMap[K, V]:
+        """Return a copy that shares all chunks. Each map copies a chunk before it changes it."""
         self._is_shared = [True] * len(self._chunks)
         other: ChunkedMap[K, V] = ChunkedMap()
-        other._chunks, other._last_keys = self._chunks.copy(), self._last_keys.copy()
-        other._is_shared, other._length = self._is_shared.copy(), self._length
+        other._chunks = self._chunks.copy()
+        other._last_keys = self._last_keys.copy()
+        other._is_shared = self._is_shared.copy()
+        other._length = self._length
         return other
 
     def check(self) -> None:

@@ -15,7 +15,7 @@ DRAWS_PER_NAME = 16
 
 
 class ExpiryHeap:
-    """Updates take O(log n) on average. Finding the earliest expiry takes O(1)."""
+    """Maps names to expiries. Updates take O(log n) on average, and finding the earliest takes O(1)."""
 
     __slots__ = ("_heap", "at")
 
@@ -30,8 +30,10 @@ class ExpiryHeap:
 
     def set(self, name: bytes, at_ms: int) -> bool:
         """Set a name's expiry. Returns whether it has become earlier than every entry."""
-        at, heap = self.at, self._heap
-        old_ms, at[name] = at.get(name), at_ms
+        at = self.at
+        heap = self._heap
+        old_ms = at.get(name)
+        at[name] = at_ms
         if old_ms is not None and old_ms <= at_ms:
             self._correct_top()
             return False
@@ -50,8 +52,12 @@ class ExpiryHeap:
         return True
 
     def _correct_top(self) -> None:
-        """Each change does this. Left to a reader, the work for many heaps could come at once."""
-        heap, at = self._heap, self.at
+        """Drop or update stale entries until the top of the heap is exact.
+
+        Each change does this. Left to a reader, the work for many heaps could come at once.
+        """
+        heap = self._heap
+        at = self.at
         while heap:
             listed_ms, name = heap[0]
             at_ms = at.get(name)
@@ -74,7 +80,8 @@ class ExpiryHeap:
 
     def due(self, now_ms: int) -> Iterator[bytes]:
         """Yield the expired names. Visits only the top of the heap, where they are."""
-        heap, at = self._heap, self.at
+        heap = self._heap
+        at = self.at
         due: set[bytes] = set()  # a name can have several entries
         positions = [0]
         while positions:
@@ -91,7 +98,8 @@ class ExpiryHeap:
 
         Samples come from the heap. At least half of its entries are live, except after many removals.
         """
-        heap, at = self._heap, self.at
+        heap = self._heap
+        at = self.at
         if len(at) <= count:
             return list(at)
         names: list[bytes] = []

@@ -83,7 +83,7 @@ class Directory(list[Bucket[V]], Generic[V]):
         self.size = 0
         """How many keys all buckets hold."""
         self.text_bytes = 0
-        """See `Table._text_bytes`."""
+        """The bytes in all keys and string values. The `WideTable` that owns the directory counts them."""
 
     def split_for(self, key: bytes) -> None:
         """Split the key's bucket, which must not be shared, until it is within the limit."""
@@ -94,6 +94,7 @@ class Directory(list[Bucket[V]], Generic[V]):
             self._split(bucket)
 
     def _split(self, bucket: Bucket[V]) -> None:
+        """Move the keys whose next hash bit is 1 to a new bucket. The directory must be deep enough."""
         depth = bucket.depth = bucket.depth + 1
         bucket.prefix <<= 1
         next_bit = _HASH_BITS - depth
@@ -118,11 +119,12 @@ class Directory(list[Bucket[V]], Generic[V]):
             self._join(self.owned(bucket), neighbor)
 
     def _join(self, bucket: Bucket[V], neighbor: Bucket[V]) -> None:
+        """Move the neighbor's keys into the bucket, and halve the directory while it is too deep."""
         bucket.update(neighbor)
         bucket.depth -= 1
         bucket.prefix >>= 1
         self._register(bucket)
-        if self.buckets[-1] is not neighbor:
+        if self.buckets[-1] is not neighbor:  # the last bucket fills the neighbor's place in the list
             last = self.owned(self.buckets[-1])
             last.position = neighbor.position
             self.buckets[last.position] = last
@@ -139,6 +141,7 @@ class Directory(list[Bucket[V]], Generic[V]):
         self[first : first + entries] = [bucket] * entries
 
     def _double(self) -> None:
+        """Index by one more hash bit: each entry becomes two that lead to the same bucket."""
         doubled = [*self, *self]
         doubled[::2] = doubled[1::2] = self
         self[:] = doubled
@@ -155,9 +158,12 @@ class Directory(list[Bucket[V]], Generic[V]):
     def copied(self) -> Directory[V]:
         """Return a copy that shares all buckets, copy-on-write."""
         copy = Directory[V](0)
-        copy.depth, copy.shift, copy.size = self.depth, self.shift, self.size
+        copy.depth = self.depth
+        copy.shift = self.shift
+        copy.size = self.size
         copy.text_bytes = self.text_bytes
-        copy.at_depth, copy.buckets = self.at_depth.copy(), self.buckets.copy()
+        copy.at_depth = self.at_depth.copy()
+        copy.buckets = self.buckets.copy()
         copy[:] = self
         for bucket in self.buckets:
             bucket.is_shared = True
@@ -180,10 +186,11 @@ class Directory(list[Bucket[V]], Generic[V]):
         found: list[bytes] = []
         while position < _CURSOR_END and len(found) < count:
             bucket = self[position >> CURSOR_BITS - self.depth]
-            end = (position | (1 << CURSOR_BITS - bucket.depth) - 1) + 1
+            end = (position | (1 << CURSOR_BITS - bucket.depth) - 1) + 1  # where the next bucket begins
             ranked = sorted([(rank, key) for key in bucket if (rank := _cursor_of(key)) >= position])
             wanted = count - len(found)
             if wanted < len(ranked):
+                # Stop inside the bucket, at the first valid cursor after the last wanted key.
                 end = min(end, (ranked[wanted - 1][0] | _CURSOR_STEP - 1) + 1)
                 ranked = [pair for pair in ranked if pair[0] < end]
             found += [key for _, key in ranked]
@@ -192,12 +199,14 @@ class Directory(list[Bucket[V]], Generic[V]):
 
     def draw(self, rng: Random) -> bytes:
         """Return a uniformly random key. The directory must not be empty."""
-        buckets, random = self.buckets, rng.random
+        buckets = self.buckets
+        random = rng.random
         if len(buckets) == 1:
             return next(islice(buckets[0], int(random() * len(buckets[0])), None))
         while True:
-            number, share = divmod(random() * len(buckets), 1.0)
-            bucket, position = buckets[int(number)], int(share * MAX_BUCKET_SIZE)
+            number, share = divmod(random() * len(buckets), 1.0)  # one random number serves both choices
+            bucket = buckets[int(number)]
+            position = int(share * MAX_BUCKET_SIZE)
             if position < len(bucket):
                 return next(islice(bucket, position, None))
 
@@ -232,4 +241,5 @@ class Directory(list[Bucket[V]], Generic[V]):
 
 
 def _cursor_of(key: bytes) -> int:
+    """The leading `CURSOR_BITS` of a key's hash, unsigned."""
     return (hash(key) >> _HASH_BITS - CURSOR_BITS) % _CURSOR_END

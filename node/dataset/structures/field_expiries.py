@@ -46,7 +46,10 @@ class FieldExpiries:
         return type(self), (list(self.at.items()),)
 
     def set(self, field: bytes, at_ms: int) -> bool:
-        """Returns False only if an expiry at least as early was set since `next_ms`, or was its result."""
+        """Set a field's expiry, and return whether it may now be the earliest.
+
+        The result is False only if an expiry at least as early was set since `next_ms`, or was its result.
+        """
         if field not in self.at:
             self.memory_bytes += EXPIRY_BYTES + len(field)
         if self._earliest is None:
@@ -109,30 +112,36 @@ class FieldExpiries:
         return None
 
     def _split(self) -> None:
-        expiries, self.memory_bytes = self.at, EMPTY_BYTES
+        """Spread the expiries of the single heap over `PARTS` heaps."""
+        expiries = self.at
+        self.memory_bytes = EMPTY_BYTES
         self._parts = [ExpiryHeap() for _ in range(PARTS)]
-        self._earliest, self.at = ExpiryHeap(), _AllParts(self._parts)
+        self._earliest = ExpiryHeap()
+        self.at = _AllParts(self._parts)
         for field, at_ms in expiries.items():
             self.set(field, at_ms)
 
     def _unshared(self, number: int) -> ExpiryHeap:
+        """Return a part for modification. A shared one is first replaced by a copy."""
         if self._is_shared >> number & 1:
             self._is_shared ^= 1 << number
             self._parts[number] = self._parts[number].copy()
         return self._parts[number]
 
     def pieces(self) -> list[object]:
-        """See `ValueType.pieces`."""
+        """Return the heaps, so that a deleted hash can be freed one heap at a time."""
         return [*self._parts]
 
     def copy(self) -> FieldExpiries:
+        """Return an independent copy. A single heap is copied now, and several parts when they change."""
         other = FieldExpiries()
         other.memory_bytes = self.memory_bytes
         if self._earliest is None:
             other._parts = [self._parts[0].copy()]
             other.at = other._parts[0].at
         else:
-            other._parts, other._earliest = self._parts.copy(), self._earliest.copy()
+            other._parts = self._parts.copy()
+            other._earliest = self._earliest.copy()
             other.at = _AllParts(other._parts)
             other._is_shared = self._is_shared = (1 << PARTS) - 1
         return other

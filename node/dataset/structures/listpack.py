@@ -21,8 +21,12 @@ if IS_COMPILED and not TYPE_CHECKING:
 else:
     from shoal.node.dataset.algorithms import listpack_loops
 
-integer_at, text_at, elements_of = listpack_loops.integer_at, listpack_loops.text_at, listpack_loops.elements
-id_at, count_before, entries_at = listpack_loops.id_at, listpack_loops.count_before, listpack_loops.entries_at
+integer_at = listpack_loops.integer_at
+text_at = listpack_loops.text_at
+elements_of = listpack_loops.elements
+id_at = listpack_loops.id_at
+count_before = listpack_loops.count_before
+entries_at = listpack_loops.entries_at
 index_node = listpack_loops.index_node
 
 HEADER_BYTES = 6
@@ -32,6 +36,7 @@ COUNT_UNKNOWN = 0xFFFF
 END = b"\xff"
 _MAX_NUMBER_LENGTH = 20
 _WIDTHS = {0xF1: 2, 0xF2: 3, 0xF3: 4, 0xF4: 8}
+"""The first byte of each kind of wide integer, with the number of bytes that follow it."""
 SHORT_TEXT_BYTES = 64
 SHORT_TEXT_PREFIX = [bytes((0x80 | size,)) for size in range(SHORT_TEXT_BYTES)]
 SHORT_TEXT_SUFFIX = [bytes((size + 1,)) for size in range(SHORT_TEXT_BYTES)]
@@ -41,6 +46,7 @@ NO_NUMBER = b":"
 
 
 def encode_text(text: bytes) -> bytes:
+    """Encode a string as an element: as an integer if it spells one, else with a length of 6 to 32 bits."""
     size = len(text)
     if text < NO_NUMBER and size <= _MAX_NUMBER_LENGTH and text[-1:].isdigit():
         number = parse_integer(text)
@@ -61,6 +67,7 @@ def encode_integer(number: int) -> bytes:
 
 
 def _encode_integer(number: int) -> bytes:
+    """Encode an integer in the shortest form, 7 bits, 13 bits or one of `_WIDTHS`, with its length."""
     if 0 <= number < 128:
         return bytes((number, 1))
     if -4096 <= number < 4096:
@@ -95,7 +102,8 @@ def padded(listpack: bytes) -> bytes:
     """Convert a listpack from the minimal form to the padded one. Most are the same in both."""
     if len(listpack) < min(PADDED_BACK_LENGTHS) or not any(map(listpack.__contains__, _HEADERS_OF_PADDED)):
         return listpack
-    elements, position = [], HEADER_BYTES
+    elements = []
+    position = HEADER_BYTES
     while position < len(listpack) - len(END):
         text, following = text_at(listpack, position)
         size = _LONG_TEXT_HEADER_BYTES + len(text)

@@ -50,7 +50,8 @@ class ScoreIndex:
 
     def copied(self) -> ScoreIndex:
         copy = ScoreIndex()
-        copy._limit, copy._lasts = self._limit, self._lasts.copy()
+        copy._limit = self._limit
+        copy._lasts = self._lasts.copy()
         copy._scores = [scores[:] for scores in self._scores]
         copy._members = [members[:] for members in self._members]
         return copy
@@ -76,15 +77,17 @@ class ScoreIndex:
                 scores = self._scores[chunk]
             scores.insert(position, score)
             self._members[chunk].insert(position, member)
-        elif chunk:
+        elif chunk:  # a new greatest score
             chunk -= 1
             lasts[chunk] = score
             scores = self._scores[chunk]
             scores.append(score)
             self._members[chunk].append(member)
-        else:
+        else:  # the first member
             scores = array("d", [score])
-            self._scores, self._members, self._lasts = [scores], [[member]], [score]
+            self._scores = [scores]
+            self._members = [[member]]
+            self._lasts = [score]
         if len(scores) > self._limit:
             self._split(chunk)
         elif self._sizes is not None:
@@ -141,8 +144,10 @@ class ScoreIndex:
         return chunk, bisect_left(self._members[chunk], member, start, stop)
 
     def _split(self, chunk: int) -> None:
+        """Split an overfull chunk in two, and double the limit if there are now too many chunks."""
         half = self._limit // 2
-        scores, members = self._scores[chunk], self._members[chunk]
+        scores = self._scores[chunk]
+        members = self._members[chunk]
         self._scores.insert(chunk + 1, scores[half:])
         self._members.insert(chunk + 1, members[half:])
         del scores[half:], members[half:]
@@ -210,8 +215,10 @@ class ScoreIndex:
         """Return the chunk and position of the start and of the exclusive end of a score range."""
         find_first = bisect_right if low_open else bisect_left
         find_end = bisect_left if high_open else bisect_right
-        lasts, scores = self._lasts, self._scores
-        chunk, end_chunk = find_first(lasts, low), find_end(lasts, high)
+        lasts = self._lasts
+        scores = self._scores
+        chunk = find_first(lasts, low)
+        end_chunk = find_end(lasts, high)
         position = find_first(scores[chunk], low) if chunk < len(lasts) else 0
         end = find_end(scores[end_chunk], high) if end_chunk < len(lasts) else 0
         return chunk, position, end_chunk, end
@@ -225,6 +232,7 @@ class ScoreIndex:
         return self._gather(self._scores, first, stop).tolist() if first < stop else []
 
     def _gather(self, row: list[Chunk], first: int, stop: int) -> Chunk:
+        """Concatenate the ranks in `[first, stop)` from `row`, the chunks of either members or scores."""
         chunk, start = self._locate(first)
         gathered = row[chunk][start : start + stop - first]
         while (left := stop - first - len(gathered)) > 0:
@@ -265,7 +273,10 @@ class ScoreIndex:
 
 
 class ChunkSizes:
-    """Prefix sums of the chunk sizes, as a Fenwick tree."""
+    """Prefix sums of the chunk sizes, as a Fenwick tree.
+
+    `sums[n]` is the total size of the last `n & -n` chunks among the first n. That is n's lowest set bit.
+    """
 
     __slots__ = ("sums",)
 
@@ -278,7 +289,8 @@ class ChunkSizes:
 
     def add(self, chunk: int, amount: int) -> None:
         """Add `amount` to the size of a chunk."""
-        sums, number = self.sums, chunk + 1
+        sums = self.sums
+        number = chunk + 1
         while number < len(sums):
             sums[number] += amount
             number += number & -number
@@ -293,8 +305,9 @@ class ChunkSizes:
 
     def find(self, rank: int) -> tuple[int, int]:
         """Return the chunk that contains a rank, and the position within it."""
-        sums, chunk = self.sums, 0
-        step = 1 << (len(sums) - 1).bit_length() >> 1
+        sums = self.sums
+        chunk = 0
+        step = 1 << (len(sums) - 1).bit_length() >> 1  # the greatest power of two up to the number of chunks
         while step:
             if chunk + step < len(sums) and sums[chunk + step] <= rank:
                 chunk += step

@@ -217,6 +217,7 @@ class WideTable(Table[V]):
         self.put(key, value)
 
     def exchange(self, key: bytes, value: V) -> V | None:
+        """Set a key, and return its previous value or None. An overfull bucket is split."""
         directory = self.directory
         bucket = directory[hash(key) >> directory.shift]
         if bucket.is_shared:
@@ -267,11 +268,14 @@ class WideTable(Table[V]):
         table._fill_directory(pairs)
 
     def _fill_directory(self, pairs: dict[bytes, V]) -> None:
-        directory = self.directory = Directory[V]((len(pairs) * 2 // MAX_BUCKET_SIZE).bit_length() - 1)
+        """Spread the pairs over a new directory, whose buckets are on average between half full and full."""
+        depth = (len(pairs) * 2 // MAX_BUCKET_SIZE).bit_length() - 1
+        directory = self.directory = Directory[V](depth)
         shift = directory.shift
         for key, value in pairs.items():
             directory[hash(key) >> shift][key] = value
-        directory.size, directory.text_bytes = len(pairs), _text_bytes_of(pairs.items())
+        directory.size = len(pairs)
+        directory.text_bytes = _text_bytes_of(pairs.items())
         for bucket in [bucket for bucket in directory if len(bucket) > MAX_BUCKET_SIZE]:
             for key in [*bucket]:
                 directory.split_for(key)

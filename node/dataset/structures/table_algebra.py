@@ -37,7 +37,8 @@ def _overlapping(bucket: Bucket[Any], directory: Directory[Any]) -> Iterator[Buc
     if deeper <= 0:
         yield directory[bucket.prefix >> -deeper]
         return
-    place, end = bucket.prefix << deeper, (bucket.prefix + 1) << deeper
+    place = bucket.prefix << deeper
+    end = (bucket.prefix + 1) << deeper
     while place < end:
         other = directory[place]
         yield other

@@ -2,7 +2,8 @@
 """An array maps indexes to strings. `dataset/array_type.py` registers the type, on first use.
 
 The elements are kept in order, in slices of up to `SLICE_SIZE`. A slice stores its indexes, so a hole costs
-nothing. A copy shares the slices: an array changes only those that carry its mark, and copies others first.
+nothing. A copy shares the slices. An array changes only those that carry its `mark`, a token of ownership,
+and copies others first. So taking a new mark makes all its slices copy-on-write.
 """
 
 from array import array
@@ -12,18 +13,25 @@ from itertools import pairwise
 
 MAX_INDEX = (1 << 64) - 2
 SLICE_SIZE = 512
-_ARRAY_BYTES, _SLICE_BYTES, _ELEMENT_BYTES = 280, 320, 58
+_ARRAY_BYTES = 280
+_SLICE_BYTES = 320
+_ELEMENT_BYTES = 58
 
 Run = tuple[Sequence[int], list[bytes]]
 """The indexes and the values of some adjacent elements."""
 
 
 class Slice:
+    """Some adjacent elements, in order. An element's rank is its position in `indexes` and `values`."""
+
     __slots__ = ("first", "indexes", "last", "mark", "values")
 
     def __init__(self, indexes: "array[int]", values: list[bytes], mark: object) -> None:
-        self.indexes, self.values, self.mark = indexes, values, mark
-        self.first, self.last = indexes[0], indexes[len(values) - 1]
+        self.indexes = indexes
+        self.values = values
+        self.mark = mark
+        self.first = indexes[0]
+        self.last = indexes[len(values) - 1]
 
     def is_dense(self) -> bool:
         return self.first + len(self.values) - 1 == self.last
@@ -39,6 +47,7 @@ class Slice:
         return bisect_left(self.indexes, index)
 
     def has_at(self, rank: int, index: int) -> bool:
+        """Whether there is an element at this index. `rank` must be the `rank` of the index."""
         return self.first <= index <= self.last and (self.is_dense() or self.indexes[rank] == index)
 
 
@@ -49,7 +58,8 @@ class ArrayValue:
         self.slices: list[Slice] = []
         self.cursor = 0
         """Where ARINSERT writes next. It may be one above `MAX_INDEX`."""
-        self._count = self._text_bytes = 0
+        self._count = 0
+        self._text_bytes = 0
         self._mark = object()
 
     def __len__(self) -> int:
@@ -64,7 +74,8 @@ class ArrayValue:
 
     def _locate(self, index: int) -> int:
         """The position of the last slice that starts at or below the index, or else 0."""
-        low, high = 0, len(self.slices) - 1
+        low = 0
+        high = len(self.slices) - 1
         while low < high:
             middle = (low + high + 1) >> 1
             if self._slice(middle).first <= index:
@@ -74,6 +85,7 @@ class ArrayValue:
         return low
 
     def _writable(self, position: int) -> Slice:
+        """Return a slice for modification. One that may be shared is first replaced by a copy."""
         part = self._slice(position)
         if part.mark is not self._mark:
             part = Slice(part.indexes[:], part.values[:], self._mark)
@@ -102,7 +114,8 @@ class ArrayValue:
                 return 0
             part.indexes.insert(rank, index)
             part.values.insert(rank, text)
-            part.first, part.last = min(part.first, index), max(part.last, index)
+            part.first = min(part.first, index)
+            part.last = max(part.last, index)
             if len(part.values) > SLICE_SIZE:
                 half = SLICE_SIZE // 2
                 self.slices[position] = Slice(part.indexes[:half], part.values[:half], self._mark)
@@ -112,11 +125,14 @@ class ArrayValue:
 
     def delete(self, low: int, high: int) -> int:
         """Delete the elements from `low` to `high`, and return their number."""
-        before, first, kept = self._count, self._locate(low), []
+        before = self._count
+        first = self._locate(low)
+        kept = []
         after = min(self._locate(high) + 1, len(self.slices))
         for position in range(first, after):
             part = self._slice(position)
-            start, end = part.rank(low), part.rank(high + 1)
+            start = part.rank(low)
+            end = part.rank(high + 1)
             self._count -= end - start
             for rank in range(start, end):
                 self._text_bytes -= len(part.values[rank])
@@ -125,7 +141,8 @@ class ArrayValue:
             elif end - start < len(part.values):
                 part = self._writable(position)
                 del part.indexes[start:end], part.values[start:end]
-                part.first, part.last = part.indexes[0], part.indexes[len(part.values) - 1]
+                part.first = part.indexes[0]
+                part.last = part.indexes[len(part.values) - 1]
                 kept.append(part)
         self.slices[first:after] = kept
         return before - self._count
@@ -141,12 +158,17 @@ class ArrayValue:
         return found
 
     def runs(self, start: int = 0, end: int = MAX_INDEX, *, is_frozen: bool = False) -> Iterator[Run]:
-        """The elements from `start` to `end`, in either direction. Unless frozen, they must not change."""
-        slices, step = self.slices, 1 if start <= end else -1
+        """Iterate over the elements from `start` to `end`, in either direction, one slice at a time.
+
+        With `is_frozen`, later changes to the array do not show. Otherwise it must not change meanwhile.
+        """
+        slices = self.slices
+        step = 1 if start <= end else -1
         chosen = range(self._locate(start), self._locate(end) + step, step) if slices else range(0)
         parts: Iterator[Slice] = map(slices.__getitem__, chosen)
         if is_frozen:
-            parts, self._mark = iter(list(parts)), object()
+            parts = iter(list(parts))
+            self._mark = object()
         return _runs(parts, min(start, end), max(start, end), step)
 
     def items(self) -> Iterator[tuple[int, bytes]]:
@@ -155,9 +177,11 @@ class ArrayValue:
 
     def copied(self) -> "ArrayValue":
         copy = ArrayValue()
-        copy.slices, copy.cursor = self.slices[:], self.cursor
-        copy._count, copy._text_bytes = self._count, self._text_bytes
-        self._mark = object()
+        copy.slices = self.slices[:]
+        copy.cursor = self.cursor
+        copy._count = self._count
+        copy._text_bytes = self._text_bytes
+        self._mark = object()  # now neither array owns the slices
         return copy
 
     def memory_bytes(self) -> int:
@@ -175,8 +199,11 @@ class ArrayValue:
 
 
 def _runs(parts: Iterator[Slice], low: int, high: int, step: int) -> Iterator[Run]:
+    """Yield the elements of each slice from index `low` to `high`. A `step` of -1 reverses each run."""
     for part in parts:
-        start, end = part.rank(low), part.rank(high + 1)
+        start = part.rank(low)
+        end = part.rank(high + 1)
         if start < end:
-            indexes, values = part.indexes[start:end], part.values[start:end]
+            indexes = part.indexes[start:end]
+            values = part.values[start:end]
             yield (indexes, values) if step > 0 else (indexes[::-1], values[::-1])

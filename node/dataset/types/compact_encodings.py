@@ -55,6 +55,7 @@ def of_string(value: bytes | bytearray, limits: EncodingLimits) -> bytes:
 
 
 def of_list(value: ListValue, limits: EncodingLimits) -> bytes:
+    """Return `listpack` if Redis would fit the whole list into one node, and otherwise `quicklist`."""
     max_elements, max_bytes = _list_node_limits(limits)
     if len(value) > max_elements:
         return b"quicklist"

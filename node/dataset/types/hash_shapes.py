@@ -43,6 +43,7 @@ def shape_of(fields: Fields) -> Shape | None:
 
 
 def _learn(fields: Fields) -> Shape | None:
+    """Create and cache a shape if these fields were seen before, and are few, short and unique."""
     if len(fields) > MAX_FIELDS:
         return None
     checksum = crc32(b"\0".join(fields))  # a collision is harmless: it creates a shape early

@@ -25,12 +25,14 @@ else:
 
 REGISTERS = 16384
 HEADER_SIZE = 16
-DENSE, SPARSE = 0, 1
+DENSE = 0
+SPARSE = 1
 
 _MAGIC = b"HYLL"
 _ENCODING_AT = 4
 _CARDINALITY = slice(8, 16)
-_OUT_OF_DATE_AT, _OUT_OF_DATE = 15, 0x80
+_OUT_OF_DATE_AT = 15
+_OUT_OF_DATE = 0x80
 
 CorruptSketchError = hll_loops.CorruptSketchError
 count = hll_loops.count
@@ -41,7 +43,7 @@ set_ranks = hll_loops.set_ranks
 
 
 def empty() -> bytearray:
-    """Return an empty sketch."""
+    """Return an empty sketch: a sparse one, with a single run of 16,384 empty registers."""
     return bytearray(_MAGIC + bytes([SPARSE]) + bytes(11) + b"\x7f\xff")
 
 
@@ -91,13 +93,17 @@ def ranks_of(sketch: bytes | bytearray) -> bytearray:
 
 
 class Union:
-    """Dense sketches are merged as they are, and sparse ones as ranks. No sketch may change meanwhile."""
+    """The union of several sketches, for PFCOUNT and PFMERGE. No sketch may change while it is in use.
+
+    Dense sketches are merged as they are, in `_dense`. Sparse ones are merged in `_ranks`, a byte for each
+    register.
+    """
 
     _dense: bytearray | None = None
     _ranks: bytearray | None = None
 
     def add(self, sketch: bytearray) -> None:
-        """Raises CorruptSketchError for invalid sparse runs."""
+        """Merge a sketch into the union. Raises CorruptSketchError for invalid sparse runs."""
         if sketch[_ENCODING_AT] == SPARSE:
             self._ranks = self._ranks or bytearray(REGISTERS)
             merge_into(self._ranks, sketch)
@@ -112,12 +118,13 @@ class Union:
         return estimate(self._ranks)
 
     def store_in(self, sketch: bytearray, sparse_max_bytes: int) -> None:
-        """The sketch is empty or was added. It becomes dense if any of them is."""
+        """Write the union to a sketch that is empty or was added. It becomes dense if any of them is."""
         if self._dense is not None and self._ranks is not None:
             merge_into(self._ranks, self._dense)
             set_ranks(sketch, self._ranks)
         elif self._dense is not None:
-            sketch[HEADER_SIZE:], sketch[_ENCODING_AT] = self._dense[HEADER_SIZE:], DENSE
+            sketch[HEADER_SIZE:] = self._dense[HEADER_SIZE:]
+            sketch[_ENCODING_AT] = DENSE
         elif self._ranks is not None:
             raise_all(sketch, self._ranks, sparse_max_bytes)
 

@@ -72,6 +72,7 @@ def _node_bytes(node: Node) -> int:
 
 
 def pack_node(elements: list[bytes]) -> Node:
+    """Encode `NODE_SIZE` elements as bulk strings, or keep a tuple if one is large or contains CRLF."""
     framed = frame_short(elements)
     if framed is None or framed.count(_LINE_END) > 2 * NODE_SIZE:
         return tuple(elements)

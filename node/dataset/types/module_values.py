@@ -237,7 +237,8 @@ def data_type(name: str, *, version: int = 0, also_loads: Iterable[int] = ()) ->
             _register_value(name, cls)
         elif _gets_name(name, cls, DATA_CLASSES.get((name, cls.follows_keys))):
             DATA_CLASSES[name, cls.follows_keys] = cls
-        cls.type_name, cls.versions = name, versions
+        cls.type_name = name
+        cls.versions = versions
         return cls
 
     return register_class
@@ -255,7 +256,10 @@ def import_type(name: str) -> None:
 
 
 def _gets_name(name: str, cls: type[Saved], holder: type[Saved] | None) -> bool:
-    """A plug-in wins over a built-in module, whichever is imported first."""
+    """Whether `cls` gets a type name that `holder` has so far. Raises ValueError if neither has priority.
+
+    A plug-in wins over a built-in module, whichever is imported first.
+    """
     if holder is None or holder is cls:
         return True
     if holder.is_built_in == cls.is_built_in:
@@ -264,6 +268,7 @@ def _gets_name(name: str, cls: type[Saved], holder: type[Saved] | None) -> bool:
 
 
 def _register_value(name: str, cls: type[ModuleValue]) -> None:
+    """Register a `ValueType` whose operations are the methods of the class."""
     if cls in VALUE_TYPES:
         raise ValueError(f"the type {name} is declared twice")
     if _gets_name(name, cls, VALUE_CLASSES.get(name)):
@@ -295,6 +300,7 @@ def _digest(digest: int, value: ModuleValue) -> int:
 def _as_text(
     item: int | float | bytes | bytearray | memoryview | list[bytes] | list[bytearray],
 ) -> bytes | bytearray | memoryview:
+    """Return the bytes that stand for an item in a digest."""
     if isinstance(item, float):
         return (b"%.6g" if isinstance(item, Float32) else b"%.17g") % item
     if isinstance(item, int):

@@ -116,12 +116,12 @@ class ExpiringHash(HashValue):
 
     def at_time(self, now_ms: int) -> HashValue:
         """Return a plain copy without the expired fields."""
-        left = HashValue()
+        live = HashValue()
         at = self.expiries.at
-        left.put_all(
+        live.put_all(
             (field, content) for field, content in self.items() if at.get(field, now_ms + 1) > now_ms
         )
-        return left
+        return live
 
 
 class WideHash(WideTable[bytes], HashValue):
@@ -136,8 +136,10 @@ class WideExpiringHash(ExpiringHash, WideHash):
     __slots__ = ()
 
 
-HashValue.wide, ExpiringHash.wide = WideHash, WideExpiringHash
-HashValue.with_expiries, WideHash.with_expiries = ExpiringHash, WideExpiringHash
+HashValue.wide = WideHash
+ExpiringHash.wide = WideExpiringHash
+HashValue.with_expiries = ExpiringHash
+WideHash.with_expiries = WideExpiringHash
 
 
 class PackedHash(HashValue):
@@ -149,6 +151,7 @@ class PackedHash(HashValue):
     __slots__ = ()
     shape: Shape
     packed: bytes
+    """Each value followed by the mark. So the last byte is the mark, unless the hash is empty."""
 
     def __init__(self) -> None:
         self.shape = NO_FIELDS
@@ -201,15 +204,17 @@ class PackedHash(HashValue):
 
     def copied(self) -> Self:
         result = type(self)()
-        result.shape, result.packed = self.shape, self.packed
+        result.shape = self.shape
+        result.packed = self.packed
         return result
 
     def memory_bytes(self) -> int:
-        """The shape does not count, because many hashes share it."""
+        """Return the memory of the hash without its shape, which many hashes share."""
         return EMPTY_TABLE_BYTES + STRING_BYTES + len(self.packed)
 
     def check(self) -> None:
-        shape, packed = self.shape, self.packed
+        shape = self.shape
+        packed = self.packed
         ensure(not dict.__len__(self), "a packed hash holds nothing beside its values")
         ensure(
             shape.positions == {field: position for position, field in enumerate(shape.fields)},
@@ -222,7 +227,9 @@ class PackedHash(HashValue):
     # --- changing ----------------------------------------------------------------------------------
 
     def put(self, field: bytes, content: bytes) -> bool:
-        shape, packed = self.shape, self.packed
+        """Add or replace a field, and return whether it is new. The hash may turn into a table."""
+        shape = self.shape
+        packed = self.packed
         mark = packed[-1:]
         if mark in content:  # always true for an empty hash, whose mark is b""
             self._put_all((field, content))
@@ -245,6 +252,10 @@ class PackedHash(HashValue):
     replace = put
 
     def put_pairs(self, words: Sequence[bytes]) -> int:
+        """`put` alternating fields and values. Returns the number of new fields.
+
+        If only some of the fields are named, it first tries to replace their values and keep the shape.
+        """
         before = len(self.shape.fields)
         if len(words) == 2:
             self.put(words[0], words[1])
@@ -257,7 +268,8 @@ class PackedHash(HashValue):
 
         Returns False, unchanged, for a new field or a value that cannot be packed.
         """
-        positions, packed = self.shape.positions, self.packed
+        positions = self.shape.positions
+        packed = self.packed
         mark = packed[-1:]
         parts = packed.split(mark)
         for field, content in zip(words[::2], words[1::2], strict=True):
@@ -272,8 +284,10 @@ class PackedHash(HashValue):
         return True
 
     def _put_all(self, words: Sequence[bytes]) -> None:
+        """`put` alternating fields and values by repacking the hash, which also chooses a new mark."""
         before = self.shape
-        fields, contents = tuple(words[::2]), words[1::2]
+        fields = tuple(words[::2])
+        contents = words[1::2]
         if before is NO_FIELDS:
             shape = shape_of(fields)
         elif fields == before.fields:
@@ -285,7 +299,9 @@ class PackedHash(HashValue):
 
     def _merged(self, fields: Fields, contents: Sequence[bytes]) -> tuple[Fields, list[bytes]]:
         """Return the fields and values that result from putting these."""
-        positions, merged, added = self.shape.positions, self.contents(), dict[bytes, bytes]()
+        positions = self.shape.positions
+        merged = self.contents()
+        added: dict[bytes, bytes] = {}
         for field, content in zip(fields, contents, strict=True):
             if field in positions:
                 merged[positions[field]] = content
@@ -299,7 +315,8 @@ class PackedHash(HashValue):
         position = self.shape.positions.get(field)
         if position is None:
             return False
-        fields, contents = self.shape.fields, self.contents()
+        fields = self.shape.fields
+        contents = self.contents()
         fields = fields[:position] + fields[position + 1 :]
         del contents[position]
         self._become(shape_of(fields), fields, contents)
@@ -317,7 +334,8 @@ class PackedHash(HashValue):
         elif packed is None:
             self._become_table(shape.fields, contents)
         else:
-            self.shape, self.packed = shape, packed
+            self.shape = shape
+            self.packed = packed
 
     def _become_table(self, fields: Fields, contents: Sequence[bytes]) -> None:
         """Turn into a table with these contents. It still shares the shape's field names."""
@@ -334,5 +352,5 @@ def _pack(contents: Sequence[bytes]) -> bytes | None:
         return None
     if packed.count(mark) == len(contents):
         return packed
-    free = _ALL_BYTES.translate(None, packed)
+    free = _ALL_BYTES.translate(None, packed)  # the bytes that occur in no value
     return free[:1].join([*contents, b""]) if free else None

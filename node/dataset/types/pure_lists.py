@@ -59,7 +59,9 @@ class ListValue:
 
     def copied(self) -> ListValue:
         result = ListValue()
-        result.head, result.tail, result.size = self.head.copy(), self.tail.copy(), self.size
+        result.head = self.head.copy()
+        result.tail = self.tail.copy()
+        result.size = self.size
         result.nodes = self.nodes and self.nodes.copy()
         return result
 
@@ -98,7 +100,7 @@ class ListValue:
         taken: list[bytes] = []
         count = min(count, self.size)
         while len(taken) < count:
-            end = self.head or self._refilled_head() if left else self.tail or self._refilled_tail()
+            end = (self.head or self._refilled_head()) if left else (self.tail or self._refilled_tail())
             rest = count - len(taken)
             taken += reversed(end[-rest:])
             del end[-rest:]
@@ -126,6 +128,7 @@ class ListValue:
         del self.head[len(self.head) - count :]
 
     def _drop_right(self, count: int) -> None:
+        """Like `_drop_left`, at the tail. Neither of them updates `size`."""
         while count > len(self.tail):
             count -= len(self.tail)
             self.tail.clear()
@@ -138,14 +141,17 @@ class ListValue:
 
     def _pack_head(self) -> None:
         """Pack the inner part of the head, leaving between one and two nodes' worth of elements."""
-        head, self.nodes = self.head, self.nodes or Nodes()
+        head = self.head
+        self.nodes = self.nodes or Nodes()
         surplus = (len(head) - 1) // NODE_SIZE * NODE_SIZE - NODE_SIZE
         for start in range(0, surplus, NODE_SIZE):
             self.nodes.appendleft(pack_node(head[start : start + NODE_SIZE][::-1]))
         del head[:surplus]
 
     def _pack_tail(self) -> None:
-        tail, self.nodes = self.tail, self.nodes or Nodes()
+        """Pack the inner part of the tail, leaving between one and two nodes' worth of elements."""
+        tail = self.tail
+        self.nodes = self.nodes or Nodes()
         surplus = (len(tail) - 1) // NODE_SIZE * NODE_SIZE - NODE_SIZE
         for start in range(0, surplus, NODE_SIZE):
             self.nodes.append(pack_node(tail[start : start + NODE_SIZE]))
@@ -162,6 +168,7 @@ class ListValue:
         return self.head
 
     def _refilled_tail(self) -> list[bytes]:
+        """Refill the empty tail from the last node, or else with half of the head, and return it."""
         if self.nodes:
             self.tail = unpack_node(self.nodes.pop())
         else:
@@ -180,7 +187,8 @@ class ListValue:
 
     def __getitem__(self, place: int) -> bytes:
         """The element at an index from the head, which must be inside the list."""
-        head, nodes = self.head, self.nodes
+        head = self.head
+        nodes = self.nodes
         if place < len(head):
             return head[-1 - place]
         number, offset = divmod(place - len(head), NODE_SIZE)
@@ -190,8 +198,11 @@ class ListValue:
 
     def between(self, first: int, last: int) -> BulkStrings | FramedBulkStrings:
         """Return the elements from `first` to `last`, inclusive. Both must be valid indexes."""
-        head, tail = self.head, self.tail
-        begin, end = len(head), self.size - len(tail)
+        head = self.head
+        tail = self.tail
+        # The nodes hold the indexes in `[begin, end)`.
+        begin = len(head)
+        end = self.size - len(tail)
         if begin <= first and last < end:
             return FramedBulkStrings(last + 1 - first, self._framed(first - begin, last + 1 - begin))
         in_head = head[max(begin - 1 - last, 0) : begin - first][::-1] if first < begin else []
@@ -220,6 +231,7 @@ class ListValue:
         return [node if isinstance(node, bytes) else frame(node) for node in nodes]
 
     def _nodes_between(self, number: int, end: int) -> list[Node]:
+        """Return the nodes in `[number, end)`, walking from the nearer end of the deque."""
         following = len(self.nodes) - end
         if number <= following:
             return [*islice(self.nodes, number, end)]
@@ -227,7 +239,8 @@ class ListValue:
 
     def places_of(self, element: bytes, *, from_tail: bool = False, most: int = maxsize) -> Iterator[int]:
         """Yield the positions of an element among the first `most`, counted from the head or the tail."""
-        seen, framed = 0, frame((element,))
+        seen = 0
+        framed = frame((element,))
         for part in self._parts(from_tail=from_tail):
             if seen >= most:
                 return
@@ -242,12 +255,13 @@ class ListValue:
             seen += len(part)
 
     def _parts(self, *, from_tail: bool) -> Iterator[Sequence[bytes] | bytes]:
+        """Iterate over the head, the nodes and the tail, or in reverse. Each part is in list order."""
         if from_tail:
             return chain((self.tail,), reversed(self.nodes), (self.head[::-1],))
         return chain((self.head[::-1],), self.nodes, (self.tail,))
 
     def memory_bytes(self) -> int:
-        """The ends are short, so their elements can be added up."""
+        """Return the memory of the list. The nodes keep a count, and the ends are short enough to add up."""
         ends = sum(map(len, self.head)) + sum(map(len, self.tail))
         ends += (len(self.head) + len(self.tail)) * ELEMENT_BYTES
         return _EMPTY_BYTES + ends + self.nodes.memory_bytes
@@ -264,7 +278,8 @@ class ListValue:
     # --- changing inside ---------------------------------------------------------------------------
 
     def __setitem__(self, place: int, element: bytes) -> None:
-        head, nodes = self.head, self.nodes
+        head = self.head
+        nodes = self.nodes
         number, offset = divmod(place - len(head), NODE_SIZE)
         if number < 0:
             head[-1 - place] = element
@@ -275,7 +290,8 @@ class ListValue:
 
     def insert(self, place: int, element: bytes) -> None:
         """Insert before an index. Each preceding node shifts one element to the left."""
-        head, nodes = self.head, self.nodes
+        head = self.head
+        nodes = self.nodes
         inside = place - len(head)
         if inside <= 0:
             head.insert(-inside, element)
@@ -301,7 +317,8 @@ class ListValue:
     def remove(self, place: int) -> None:
         """Remove the element at an index. Each following node shifts one element to the left."""
         tail = self.tail or self._refilled_tail()
-        head, nodes = self.head, self.nodes
+        head = self.head
+        nodes = self.nodes
         number, offset = divmod(place - len(head), NODE_SIZE)
         if number < 0:
             del head[-1 - place]
@@ -332,6 +349,9 @@ class ListValue:
             elements = [*self]
             bounds = pairwise((-1, *places, self.size))
             kept = chain.from_iterable(elements[gone + 1 : next_gone] for gone, next_gone in bounds)
-            left = ListValue(kept)
-            self.head, self.nodes, self.tail, self.size = left.head, left.nodes, left.tail, left.size
+            rebuilt = ListValue(kept)
+            self.head = rebuilt.head
+            self.nodes = rebuilt.nodes
+            self.tail = rebuilt.tail
+            self.size = rebuilt.size
         return len(places)

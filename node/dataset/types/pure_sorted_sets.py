@@ -67,7 +67,7 @@ class SortedSet:
 
     @classmethod
     def restored(cls, members: Sequence[bytes], scores: Sequence[float]) -> SortedSet:
-        """Like `of`. If a member repeats, only the result's length is valid."""
+        """Build a sorted set from parallel sequences. If a member repeats, only its length is valid."""
         result = cls()
         result.scores.put_all(zip(members, scores, strict=True))
         result.order = ScoreIndex(zip(scores, members, strict=True))
@@ -82,7 +82,8 @@ class SortedSet:
 
     def copied(self) -> SortedSet:
         result = SortedSet()
-        result.scores, result.order = self.scores.copied(), self.order.copied()
+        result.scores = self.scores.copied()
+        result.order = self.order.copied()
         return result
 
     def part(self, ranks: range) -> SortedSet:
@@ -150,7 +151,8 @@ class SortedSet:
         """
         if members.nothing:
             return _ranks(0, 0)
-        low, high = members.low, members.high
+        low = members.low
+        high = members.high
         first = 0 if low is None else self.order.rank_of_bytes(low.member, after=low.open)
         stop = len(self) if high is None else self.order.rank_of_bytes(high.member, after=not high.open)
         return _ranks(first, stop)

@@ -84,15 +84,23 @@ class NodeFiller:
         """The node's field, if it has exactly one."""
         self._entry_suffix = encode_integer(ENTRY_OVERHEAD - 1 + len(node.fields))
         """The last element of an entry that has the node's fields."""
-        self._base, self._max_cached_id, self._entry_prefix = 0, -1, b""
-        """Cached for the latest entry's millisecond: the id with a sequence delta of 0, the greatest id whose
-        delta is in `NUMBERS`, and the first bytes of an entry with the node's fields.
-        """
-        self._cached_ms, self._id_prefix = -1, b""
-        """That millisecond, or -1 if the latest delta is too negative for `NUMBERS`; and its `ms-` text."""
+        # These five are cached for the millisecond of the latest entry.
+        self._base = 0
+        """The id with a sequence delta of 0."""
+        self._max_cached_id = -1
+        """The greatest id whose sequence delta is in `NUMBERS`."""
+        self._entry_prefix = b""
+        """The flags and the millisecond delta of an entry with the node's fields."""
+        self._cached_ms = -1
+        """That millisecond, or -1 if the latest delta is too negative for `NUMBERS`."""
+        self._id_prefix = b""
+        """Its text in an id: `ms-`."""
+
         self._first_sequence = node.first_id & SEQUENCE_MAX
-        self._delta, self._max_delta = 0, min(SMALL_INT_LIMIT - 1, SEQUENCE_MAX - self._first_sequence)
-        """The latest sequence number minus the node's first, and the greatest delta for the fast path."""
+        self._delta = 0
+        """The latest sequence number minus the node's first."""
+        self._max_delta = min(SMALL_INT_LIMIT - 1, SEQUENCE_MAX - self._first_sequence)
+        """The greatest delta for the fast path."""
 
     def add_next(self, now_ms: int, pairs: Pairs) -> bytes:
         """The fast path: append one short field with the next id in the same millisecond.
@@ -102,12 +110,15 @@ class NodeFiller:
         if now_ms != self._cached_ms or len(pairs) != 2:
             return b""
         name, content = pairs
-        node, size, delta = self.node, len(content), self._delta + 1
-        packed, offsets = node.packed, node.offsets
+        node = self.node
+        size = len(content)
+        delta = self._delta + 1
+        packed = node.packed
+        offsets = node.offsets
         at = len(packed)
         if (
             name != self._name
-            or content < NO_NUMBER
+            or content < NO_NUMBER  # it may have to be encoded as an integer
             or size >= SHORT_TEXT_BYTES
             or delta > self._max_delta
             or at + size + 2 >= self._safe_bytes
@@ -115,7 +126,8 @@ class NodeFiller:
         ):
             return b""
         offsets.append(at)
-        before, after = SHORT_TEXT_PREFIX[size], SHORT_TEXT_SUFFIX[size]
+        before = SHORT_TEXT_PREFIX[size]
+        after = SHORT_TEXT_SUFFIX[size]
         packed += b"".join((self._entry_prefix, NUMBERS[delta], before, content, after, self._entry_suffix))
         self._delta = delta
         sequence = self._first_sequence + delta
@@ -137,7 +149,8 @@ class NodeFiller:
         else:
             return self._add_slow(entry_id, pairs)
         node = self.node
-        packed, offsets = node.packed, node.offsets
+        packed = node.packed
+        offsets = node.offsets
         at = len(packed)
         if at + len(text) >= self._safe_bytes or len(offsets) + node.deleted >= self._allowed_entries:
             return self._add_slow(entry_id, pairs)
@@ -164,30 +177,31 @@ class NodeFiller:
 
     def append(self, entry_id: int, pairs: Pairs) -> None:
         """Add an entry regardless of the limits."""
-        node, distance = self.node, self._encode_deltas(entry_id)
+        node = self.node
+        deltas = self._encode_deltas(entry_id)
         if pairs[::2] == node.fields:
-            entry = _SAME_FIELDS + distance + b"".join(map(encode_text, pairs[1::2])) + self._entry_suffix
+            entry = _SAME_FIELDS + deltas + b"".join(map(encode_text, pairs[1::2])) + self._entry_suffix
         else:
             elements = ENTRY_OVERHEAD + 1 + len(pairs)
             node.more_elements += elements - ENTRY_OVERHEAD - len(node.fields)
             texts = encode_integer(len(pairs) // 2) + b"".join(map(encode_text, pairs))
-            entry = ZERO + distance + texts + encode_integer(elements - 1)
+            entry = ZERO + deltas + texts + encode_integer(elements - 1)
         node.offsets.append(len(node.packed))
         node.packed += entry
         node.last_id = entry_id
 
     def _encode_deltas(self, entry_id: int) -> bytes:
         """Encode the millisecond and sequence deltas from the node's first id, and update the caches."""
-        milliseconds, sequence = entry_id >> SEQUENCE_BITS, entry_id & SEQUENCE_MAX
+        milliseconds = entry_id >> SEQUENCE_BITS
+        sequence = entry_id & SEQUENCE_MAX
         delta = self._delta = sequence - self._first_sequence
         distance = _difference(milliseconds - (self.node.first_id >> SEQUENCE_BITS))
-        self._base, self._entry_prefix = entry_id - delta, _SAME_FIELDS + distance
+        self._base = entry_id - delta
+        self._entry_prefix = _SAME_FIELDS + distance
         self._id_prefix = id_prefix(milliseconds)
         if delta >= -SMALL_INT_LIMIT:
-            self._cached_ms, self._max_cached_id = (
-                milliseconds,
-                min(self._base + SMALL_INT_LIMIT - 1, entry_id | SEQUENCE_MAX),
-            )
+            self._cached_ms = milliseconds
+            self._max_cached_id = min(self._base + SMALL_INT_LIMIT - 1, entry_id | SEQUENCE_MAX)
         else:
             self._cached_ms = self._max_cached_id = -1
         return distance + _difference(delta)

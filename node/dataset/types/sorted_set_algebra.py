@@ -39,6 +39,7 @@ def union(sources: Sequence[Source], weights: Sequence[float], aggregate: int) -
 
 
 def intersection(sources: Sequence[Source], weights: Sequence[float], aggregate: int) -> dict[bytes, float]:
+    """Return the members that all sources have, each with the aggregate of its weighted scores."""
     smallest, *others = _by_size(sources)
     totals: dict[bytes, float] = {}
     unite(totals, *_operands(_pairs(sources[smallest]), weights[smallest], aggregate))
@@ -50,6 +51,7 @@ def intersection(sources: Sequence[Source], weights: Sequence[float], aggregate:
 
 
 def _operands(pairs: Pairs, weight: float, aggregate: int) -> tuple[Pairs, float, int]:
+    """Return the pairs, weight and aggregate for `unite` or `intersect`. COUNT becomes a SUM of ones."""
     if aggregate == COUNT:
         return zip(map(itemgetter(0), pairs), repeat(1.0)), weight, SUM
     return pairs, weight, aggregate
@@ -59,7 +61,9 @@ def count_common(sources: Sequence[Source], limit: int) -> int:
     """The size of the intersection, up to `limit` unless that is 0."""
     smallest, *others = sorted(map(_table, sources), key=len)
     limit = limit or len(smallest)
-    members, count = iter(smallest), 0
+    members = iter(smallest)
+    count = 0
+    # Test only as many members at a time as could reach the limit.
     while count < limit and (part := set(islice(members, min(max(limit - count, _MIN_PART), BATCH_SIZE)))):
         for other in others:
             is_few = len(other) < LOOKUP_COST * len(part)
@@ -81,6 +85,7 @@ def difference(sources: Sequence[Source]) -> dict[bytes, float]:
 
 
 def _by_size(sources: Sequence[Source]) -> list[int]:
+    """Return the positions of the sources, the smallest source first."""
     return sorted(range(len(sources)), key=[*map(len, sources)].__getitem__)
 
 
@@ -89,7 +94,7 @@ def _table(source: Source) -> Table[float] | SetValue:
 
 
 def _pairs(source: Source) -> Pairs:
-    """A sorted set is visited in order, which makes the result cheap to sort."""
+    """Iterate over (member, score). A sorted set is visited in order, so the result is cheap to sort."""
     return source.items() if isinstance(source, SortedSet) else zip(source, repeat(1.0))
 
 

@@ -25,9 +25,6 @@ class Consumers(ConsumerLookup, MutableMapping[bytes, Consumer]):
 
     __slots__ = ()
 
-    def __len__(self) -> int:
-        return len(self._members)
-
     def __iter__(self) -> Iterator[bytes]:
         return iter(self._members)
 
@@ -48,17 +45,22 @@ class Consumers(ConsumerLookup, MutableMapping[bytes, Consumer]):
         del self._members[name]
 
     def by_name(self) -> Iterator[Consumer]:
-        """The consumers in order, only to be read. Each stays whole until the next, despite any lookup."""
+        """Yield the consumers in the order of their names, without copying. They must not be changed.
+
+        Each stays valid until the next is taken, even if a lookup replaces it with a copy meanwhile.
+        """
         for _, member in self._members.pairs():
             yield member.consumer
 
     def pieces(self) -> list[object]:
-        """See `ValueType.pieces`."""
+        """Return the parts of the consumers, so that a deleted stream can be freed in steps."""
         return [partial(_pending_chunks, members) for _, members in self._members.chunks]
 
     def copy(self) -> Consumers:
+        """Return a copy that shares the consumers. We take a new token, so that neither side owns them."""
         other = Consumers()
-        other._members, self._token = self._members.copy(), object()
+        other._members = self._members.copy()
+        self._token = object()
         return other
 
 

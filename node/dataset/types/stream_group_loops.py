@@ -8,10 +8,13 @@ from typing import Any
 from shoal.node.dataset.algorithms.numbers import INT64_MAX
 from shoal.node.dataset.structures.chunked_map import ChunkedMap
 
-GROUP_BYTES, CONSUMER_BYTES, PENDING_BYTES = 1020, 470, 230
+GROUP_BYTES = 1020
+CONSUMER_BYTES = 470
+PENDING_BYTES = 230
 """The memory of each, with its indexes but without its name."""
 
-SERIAL_SHIFT, TIME_SHIFT = 128, 192
+SERIAL_SHIFT = 128
+TIME_SHIFT = 192
 """A key of the index by delivery is one integer: the time, a serial number, and the entry's id."""
 RELEASED_MS = -1
 """The time of released entries in that index, which puts them first."""
@@ -59,7 +62,8 @@ class Consumer:
 
     def copy(self) -> Consumer:
         other = Consumer(self.name, self.seen_ms)
-        other.active_ms, other.pending = self.active_ms, self.pending.copy()
+        other.active_ms = self.active_ms
+        other.pending = self.pending.copy()
         return other
 
 
@@ -73,7 +77,8 @@ class Membership:
     __slots__ = ("consumer", "owner")
 
     def __init__(self, consumer: Consumer, owner: object) -> None:
-        self.consumer, self.owner = consumer, owner
+        self.consumer = consumer
+        self.owner = owner
 
     def __del__(self) -> None:
         # A consumer and its pending entries refer to each other, and a node does not collect old cycles.
@@ -81,7 +86,7 @@ class Membership:
 
 
 class ConsumerLookup:
-    """The base of `Consumers`."""
+    """The base of `Consumers`: a group's consumers by name, which it may share with its copies."""
 
     __slots__ = ("_members", "_token")
 
@@ -89,7 +94,11 @@ class ConsumerLookup:
         self._members: ChunkedMap[bytes, Membership] = ChunkedMap()
         self._token = object()
 
+    def __len__(self) -> int:
+        return len(self._members)
+
     def get(self, name: bytes, default: Any = None) -> Any:
+        """Return a consumer for modification, or `default`. A shared one is first replaced by a copy."""
         member = self._members.get(name)
         if member is None:
             return default
@@ -108,7 +117,7 @@ class Tally:
 
 
 class PendingLists:
-    """The base of `ConsumerGroup`."""
+    """The base of `ConsumerGroup`: keeps the pending entries by id, by consumer and by delivery time."""
 
     __slots__ = (
         "_by_delivery",
@@ -135,9 +144,12 @@ class PendingLists:
         """Whether `by_delivery` has been used."""
         self._serial = 0
         """Counts the deliveries since then, to order those of one millisecond. It is kept shifted."""
-        self.released, self.has_released = 0, False
-        """How many pending entries have no consumer, and whether there ever was one."""
-        self.memory_bytes, self.tally = GROUP_BYTES, Tally()
+        self.released = 0
+        """How many pending entries have no consumer."""
+        self.has_released = False
+        """Whether there ever was one."""
+        self.memory_bytes = GROUP_BYTES
+        self.tally = Tally()
 
     def _grow(self, added_bytes: int) -> None:
         self.memory_bytes += added_bytes
@@ -168,6 +180,7 @@ class PendingLists:
         return self._put(entry_id, old, PendingEntry(_NOBODY, 0, 0 if old is None else old.deliveries, order))
 
     def _put(self, entry_id: int, old: PendingEntry | None, new: PendingEntry) -> PendingEntry:
+        """Make `new` the pending entry of this id, in place of `old`, in all three indexes. Returns it."""
         if old is None:
             self._grow(PENDING_BYTES)
         else:
@@ -193,6 +206,7 @@ class PendingLists:
         return True
 
     def _take_from_consumer(self, entry_id: int, pending: PendingEntry) -> None:
+        """Remove a pending entry from its consumer's index, or from the count of released ones."""
         if pending.consumer is _NOBODY:
             self.released -= 1
             return

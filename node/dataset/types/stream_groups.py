@@ -103,16 +103,19 @@ class ConsumerGroup(PendingLists):
         ensure(is_indexed, "each pending entry is indexed by the time of its last delivery")
 
     def pieces(self) -> list[object]:
-        """See `ValueType.pieces`."""
+        """Return the chunks of the group's indexes, so that a deleted stream can be freed in steps."""
         return [*self.pending.chunks, *self._by_delivery.chunks, *self.consumers.pieces()]
 
     def copy(self) -> ConsumerGroup:
         """Return an independent copy. Takes O(1) for each chunk of consumers and of pending entries."""
         other = ConsumerGroup(self.last_id, self.entries_read)
-        other.pending, other._serial = self.pending.copy(), self._serial
-        other._by_delivery, other.is_read_by_delivery = self._by_delivery.copy(), self.is_read_by_delivery
+        other.pending = self.pending.copy()
+        other._serial = self._serial
+        other._by_delivery = self._by_delivery.copy()
+        other.is_read_by_delivery = self.is_read_by_delivery
         other.consumers = self.consumers.copy()
-        other.released, other.has_released = self.released, self.has_released
+        other.released = self.released
+        other.has_released = self.has_released
         other.memory_bytes = self.memory_bytes
         return other
 

@@ -7,8 +7,10 @@ from __future__ import annotations
 
 import re
 from functools import lru_cache
+from typing import TYPE_CHECKING
 
 from shoal.node.dataset.algorithms.numbers import parse_c_unsigned
+from shoal.node.implementation import IS_COMPILED
 from shoal.node.resp.replies import CommandError
 
 SEQUENCE_BITS = 64
@@ -37,9 +39,16 @@ def format_id(entry_id: int) -> bytes:
     return b"%d-%d" % (entry_id >> SEQUENCE_BITS, entry_id & SEQUENCE_MAX)
 
 
+if IS_COMPILED and not TYPE_CHECKING:
+    from shoal.node.dataset.native import integers
+
+    format_id = integers.format_id
+
+
 def next_id(last_id: int, now_ms: int) -> tuple[int, bytes]:
     """Generate the id for `*`, from the current time but after `last_id`. Returns it with its text."""
-    first, prefix = now_ms << SEQUENCE_BITS, id_prefix(now_ms)
+    first = now_ms << SEQUENCE_BITS
+    prefix = id_prefix(now_ms)
     following = last_id + 1
     sequence = following - first
     if sequence <= 0:

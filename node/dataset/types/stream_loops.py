@@ -61,7 +61,7 @@ class StreamEntries:
         self._earlier_bytes = 0
         """The memory of all nodes but the last, which is the only one that grows."""
         self._token: object = None
-        """The `owner` of the nodes that no copy shares."""
+        """The `owner` of the nodes that no copy shares. A new token makes all nodes copy-on-write."""
 
     def __len__(self) -> int:
         return self.length
@@ -102,7 +102,8 @@ class StreamEntries:
 
     def _append_slow(self, entry_id: int, pairs: Pairs, limits: NodeLimits) -> None:
         """Append when the filler is missing, has outdated limits, or its node is full."""
-        filler, last = self.filler, self.nodes.last()
+        filler = self.filler
+        last = self.nodes.last()
         if last is not None and (filler is None or filler.limits is not limits):
             self.filler = filler = NodeFiller(self._unshared(last), limits)
             if filler.add(entry_id, pairs):
@@ -134,7 +135,11 @@ class StreamEntries:
         return True
 
     def drop_front(self, max_length: int | None, min_id: int, approximate: bool, limit: int) -> int:
-        """`Stream.trim` with the fields of a `Trim`."""
+        """Trim to `max_length` entries, or if that is None, up to `min_id`. Returns how many are deleted.
+
+        An `approximate` trim drops only whole nodes. Unless `limit` is 0, the trim stops before a node that
+        would bring the number of deleted entries above it.
+        """
         before = self.length
         while max_length is None or self.length > max_length:
             node = self.nodes.first()
@@ -153,8 +158,12 @@ class StreamEntries:
         return before - self.length
 
     def delete_each(self, max_length: int | None, min_id: int, limit: int, only_acked: bool) -> list[int]:
-        """`Stream.trim_each` with the fields of a `Trim`."""
-        last_id, min_length = (min_id - 1, 0) if max_length is None else (MAX_ID, max_length)
+        """Like `drop_front`, but deletes entry by entry, and returns their ids.
+
+        With `only_acked`, an entry stays unless all groups have read and acknowledged it.
+        """
+        last_id = min_id - 1 if max_length is None else MAX_ID
+        min_length = 0 if max_length is None else max_length
         for group in self.groups.values() if only_acked else ():
             last_id = min(last_id, group.last_id)
         deleted: list[int] = []
@@ -162,7 +171,8 @@ class StreamEntries:
         while node is not None and node.first_id <= last_id and self.length > min_length:
             if limit and len(deleted) + len(node) > limit:
                 break
-            is_whole, position = self._trims_whole(node, max_length, min_id), 0
+            is_whole = self._trims_whole(node, max_length, min_id)
+            position = 0
             while position < len(node) and self.length > min_length:
                 entry_id = node.id(position)
                 if entry_id > last_id:
@@ -203,6 +213,7 @@ class StreamEntries:
         return node
 
     def _drop_node(self, node: StreamNode) -> None:
+        """Remove a node, and update the counts of memory and radix nodes. The caller updates `length`."""
         self.radix_nodes -= nodes_of_key(self.nodes, node.first_id)
         left_bytes = self._earlier_bytes + self._last_node_bytes() - node.memory_bytes
         del self.nodes[node.first_id]
@@ -267,10 +278,22 @@ class StreamEntries:
     def deliver_all(self, group: ConsumerGroup, ids: list[int]) -> None:
         """`deliver` the group's next entries, of which there is at least one."""
         if group.entries_read is not None and self._has_all_after(group.last_id):
-            group.entries_read, group.last_id = as_int64(group.entries_read + len(ids)), ids[-1]
+            group.entries_read = as_int64(group.entries_read + len(ids))
+            group.last_id = ids[-1]
         else:
             for entry_id in ids:
                 self.deliver(group, entry_id)
+
+    def lag(self, group: ConsumerGroup) -> int | None:
+        """Return how many entries the group has yet to read, or None if deletions make that unknown."""
+        if not self.entries_added or not self.length:
+            return 0
+        if max(group.last_id, self.max_deleted_id) < self.first_id:
+            return self.length
+        read = group.entries_read
+        if read is None or self._has_gaps_from(group.last_id):
+            read = self.count_added_until(group.last_id)
+        return None if read is None else as_int64(self.entries_added - read)
 
     def count_added_until(self, entry_id: int) -> int | None:
         """Return how many entries were ever added up to this id, or None if that is unknown.

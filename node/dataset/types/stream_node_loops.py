@@ -71,6 +71,7 @@ class StreamNode:
         self.deleted = 0
         """How many entries are only marked as deleted."""
         self._head = encode_integer(len(self.fields)) + b"".join(map(encode_text, self.fields)) + ZERO
+        """The end of the node's header: the number of fields, their names and a zero."""
         self.packed = bytearray()
         """The elements of all entries."""
         self.offsets = array("I")
@@ -85,8 +86,11 @@ class StreamNode:
         """The reverse of `listpack`. Raises ValueError if the bytes are damaged or unusual."""
         fields, start, offsets, deleted, more_elements, last_id = index_node(blob, first_id)
         node = cls(first_id, fields)
-        node.packed, node.offsets = bytearray(memoryview(blob)[start:-1]), array("I", offsets)
-        node.deleted, node.more_elements, node.last_id = deleted, more_elements, last_id
+        node.packed = bytearray(memoryview(blob)[start:-1])
+        node.offsets = array("I", offsets)
+        node.deleted = deleted
+        node.more_elements = more_elements
+        node.last_id = last_id
         return node
 
     def __len__(self) -> int:
@@ -101,7 +105,7 @@ class StreamNode:
 
     @property
     def memory_bytes(self) -> int:
-        """Only appending an entry changes it."""
+        """The memory of the node. Only appending changes it, because a deleted entry keeps its bytes."""
         names = len(self.fields) * STRING_BYTES + 2 * len(self._head)
         return _EMPTY_BYTES + names + len(self.packed) + (len(self.offsets) + self.deleted) * OFFSET_BYTES
 
@@ -133,9 +137,13 @@ class StreamNode:
     def copy(self) -> StreamNode:
         """Return an independent copy."""
         other = StreamNode(self.first_id, ())
-        other.last_id, other.fields, other.deleted = self.last_id, self.fields, self.deleted
-        other._head, other.more_elements = self._head, self.more_elements
-        other.packed, other.offsets = bytearray(self.packed), self.offsets[:]
+        other.last_id = self.last_id
+        other.fields = self.fields
+        other.deleted = self.deleted
+        other._head = self._head
+        other.more_elements = self.more_elements
+        other.packed = bytearray(self.packed)
+        other.offsets = self.offsets[:]
         return other
 
     def listpack(self) -> bytes:
@@ -147,7 +155,9 @@ class StreamNode:
 
     def check(self) -> None:
         """Raise InvariantError unless every entry, deleted or not, begins where the one before ends."""
-        packed, at, known = self.packed, 0, list[int]()
+        packed = self.packed
+        at = 0
+        known = list[int]()
         entries = more_elements = 0
         while at < len(packed):
             if not packed[at] & DELETED:
@@ -166,14 +176,18 @@ class StreamNode:
 
     def _end_of_entry(self, at: int) -> tuple[int, int]:
         """Return the end of the entry at this offset, and its contribution to `more_elements`."""
-        packed, flags, start = self.packed, self.packed[at], at
+        packed = self.packed
+        flags = packed[at]
+        start = at
         _, at = integer_at(packed, at)
-        for _ in range(2):
+        for _ in range(2):  # the deltas of the id
             _, at = integer_at(packed, at)
-        texts, elements = len(self.fields), ENTRY_OVERHEAD + len(self.fields)
+        texts = len(self.fields)
+        elements = ENTRY_OVERHEAD + len(self.fields)
         if not flags & SAME_FIELDS:
             count, at = integer_at(packed, at)
-            texts, elements = 2 * count, ENTRY_OVERHEAD + 1 + 2 * count
+            texts = 2 * count
+            elements = ENTRY_OVERHEAD + 1 + 2 * count
         for _ in range(texts):
             _, at = text_at(packed, at)
         declared, at = integer_at(packed, at)

@@ -17,10 +17,14 @@ from shoal.node.dataset.structures.chunked_map import ChunkedMap
 from shoal.node.dataset.structures.invariants import ensure
 from shoal.node.dataset.types.stream_ids import SEQUENCE_BITS
 
-_EMPTY_BYTES, _PRODUCER_BYTES, _MESSAGE_BYTES = 1300, 480, 190
+_EMPTY_BYTES = 1300
+_PRODUCER_BYTES = 480
+_MESSAGE_BYTES = 190
 """The memory of each, with its indexes but without its name."""
 _MASK = 0xFFFFFFFFFFFFFFFF
-_pack_length, _pack_halves, _unpack_halves = Struct("<Q").pack, Struct("<QQ").pack, Struct(">QQ").unpack
+_pack_length = Struct("<Q").pack
+_pack_halves = Struct("<QQ").pack
+_unpack_halves = Struct(">QQ").unpack
 
 
 class Producer:
@@ -29,7 +33,8 @@ class Producer:
     __slots__ = ("messages", "owner")
 
     def __init__(self, messages: OrderedDict[bytes, int], owner: object) -> None:
-        self.messages, self.owner = messages, owner
+        self.messages = messages
+        self.owner = owner
 
 
 class Producers:
@@ -41,8 +46,14 @@ class Producers:
     )  # fmt: skip
 
     def __init__(self, duration: int, max_size: int) -> None:
-        self.duration, self.max_size = duration, max_size
-        self.tracked = self.added = self.duplicates = self._serial = 0
+        self.duration = duration
+        self.max_size = max_size
+        self.tracked = 0
+        """How many messages are remembered now."""
+        self.added = 0
+        self.duplicates = 0
+        """How many messages were ever recorded, and how many were recognized as repeats."""
+        self._serial = 0
         self.by_name: ChunkedMap[bytes, Producer] = ChunkedMap()
         self._by_time: ChunkedMap[int, bytes] = ChunkedMap()
         """Each name, by the time of what was once its oldest message. `expire` corrects that time."""
@@ -55,8 +66,10 @@ class Producers:
         for at in range(0, len(pairs), 2):
             field = pairs[at]
             high, low = _unpack_halves(xxh3_128_digest(field + _pack_length(len(field)) + pairs[at + 1]))
-            high_sum, high_xor = (high_sum + high) & _MASK, high_xor ^ high
-            low_sum, low_xor = (low_sum + low) & _MASK, low_xor ^ low
+            high_sum = (high_sum + high) & _MASK
+            low_sum = (low_sum + low) & _MASK
+            high_xor ^= high
+            low_xor ^= low
         return _pack_halves(low_sum ^ _rotated(high_xor), high_sum ^ _rotated(low_xor))
 
     def find(self, name: bytes, message: bytes, now_ms: int) -> int | None:
@@ -85,6 +98,7 @@ class Producers:
             self._forget_oldest(messages)
 
     def _unshared(self, name: bytes, producer: Producer) -> OrderedDict[bytes, int]:
+        """Return a producer's messages for modification. A shared producer is first replaced by a copy."""
         if producer.owner is not self._token:
             producer = Producer(producer.messages.copy(), self._token)
             self.by_name[name] = producer
@@ -100,6 +114,7 @@ class Producers:
         return (entry_id >> SEQUENCE_BITS) + self.duration * 1000
 
     def _list(self, name: bytes, entry_id: int) -> None:
+        """Add a producer to `_by_time`. The key is the id with a serial number as its sequence part."""
         self._serial += 1
         self._by_time[(entry_id >> SEQUENCE_BITS << SEQUENCE_BITS) + self._serial] = name
 
@@ -132,25 +147,31 @@ class Producers:
     def emptied(self) -> Producers:
         """Return a copy with the limits and counters, but without messages."""
         other = Producers(self.duration, self.max_size)
-        other.added, other.duplicates = self.added, self.duplicates
+        other.added = self.added
+        other.duplicates = self.duplicates
         return other
 
     def copy(self) -> Producers:
+        """Return a copy that shares the producers. We take a new token, so that neither side owns them."""
         other = self.emptied()
-        other.by_name, other._by_time = self.by_name.copy(), self._by_time.copy()
-        other.tracked, other._serial, other.memory_bytes = self.tracked, self._serial, self.memory_bytes
+        other.by_name = self.by_name.copy()
+        other._by_time = self._by_time.copy()
+        other.tracked = self.tracked
+        other._serial = self._serial
+        other.memory_bytes = self.memory_bytes
         self._token = object()
         return other
 
     def pieces(self) -> list[object]:
-        """See `ValueType.pieces`."""
+        """Return the chunks of both indexes, so that a deleted stream can be freed in steps."""
         chunks = self.by_name.chunks
         return [*self._by_time.chunks, *[keys for keys, _ in chunks], *[each.copy for _, each in chunks]]
 
     def check(self) -> None:
         """Raise InvariantError unless all messages are counted and will expire."""
         ensure(sorted(self._by_time.values()) == list(self.by_name), "each producer is listed by time")
-        tracked, counted = 0, _EMPTY_BYTES
+        tracked = 0
+        counted = _EMPTY_BYTES
         for name, producer in self.by_name.pairs():
             ensure(0 < len(producer.messages) <= self.max_size, "a producer has messages, up to the limit")
             tracked += len(producer.messages)

@@ -9,8 +9,13 @@ from shoal.node.implementation import IS_COMPILED
 if TYPE_CHECKING:
     from shoal.node.dataset.types.stream_producer_loops import Producers
 
-DEFAULT_DURATION, DEFAULT_SIZE = DEFAULT_LIMITS = 100, 100
-MAX_DURATION, MAX_SIZE = 86_400, 10_000
+DEFAULT_DURATION = 100
+"""How many seconds a message is remembered."""
+DEFAULT_SIZE = 100
+"""How many messages are remembered for each producer."""
+DEFAULT_LIMITS = DEFAULT_DURATION, DEFAULT_SIZE
+MAX_DURATION = 86_400
+MAX_SIZE = 10_000
 
 
 def new_producers(duration: int = DEFAULT_DURATION, max_size: int = DEFAULT_SIZE) -> Producers:

@@ -26,9 +26,12 @@ def nodes_of_key(keys: Nodes, key: int) -> int:
     """
     if len(keys) == 1:
         return 1
-    before, after = _before(keys, key), _after(keys, key)
+    before = _before(keys, key)
+    after = _after(keys, key)
     branch = max(_common(before, key), _common(after, key))
-    leaf = 1 + (branch < ID_BYTES - 1)
+    leaf = 1 + (branch < ID_BYTES - 1)  # with the run that leads to it, if there is one
+    # The keys from `low` to `high` share the first `branch` bytes. `first` and `last` are the outermost
+    # others among them, and `joined` is the depth at which those branch.
     rest = 8 * (ID_BYTES - branch)
     low = key >> rest << rest
     high = low + (1 << rest) - 1
@@ -36,8 +39,8 @@ def nodes_of_key(keys: Nodes, key: int) -> int:
     last = _before(keys, high + 1) if after is not None and after <= high else before
     joined = _common(first, last) if first != last else ID_BYTES
     if joined <= branch:
-        return leaf
-    above = max(_common(_before(keys, low), key), _common(_after(keys, high), key))
+        return leaf  # the branch exists without this key
+    above = max(_common(_before(keys, low), key), _common(_after(keys, high), key))  # the previous branch
     return leaf + (branch - above > 1) + (joined - branch > 1)
 
 

@@ -10,9 +10,7 @@ from collections.abc import Iterator
 from itertools import pairwise
 from typing import TYPE_CHECKING, NamedTuple
 
-from shoal.node.dataset.algorithms.numbers import as_int64
 from shoal.node.dataset.structures.invariants import ensure
-from shoal.node.dataset.types.stream_groups import ConsumerGroup
 from shoal.node.dataset.types.stream_ids import MAX_ID
 from shoal.node.dataset.types.stream_nodes import Entry as Entry
 from shoal.node.dataset.types.stream_producers import DEFAULT_LIMITS
@@ -65,7 +63,8 @@ class Stream(StreamEntries):
     def read(self, start: int, end: int = MAX_ID, count: int | None = None) -> list[Entry]:
         """Up to `count` entries with ids from `start` to `end`, both included. O(log n) for the first."""
         found: list[Entry] = []
-        left, nodes = self.length if count is None else count, self.nodes
+        left = self.length if count is None else count
+        nodes = self.nodes
         if (node := nodes.at_or_before(start)) is None:
             node = nodes.first()
         while node is not None and left > 0 and node.first_id <= end:
@@ -82,10 +81,12 @@ class Stream(StreamEntries):
     def read_backwards(self, start: int, end: int = MAX_ID, count: int | None = None) -> list[Entry]:
         """Like `read`, but the greatest id first."""
         found: list[Entry] = []
-        left, node = self.length if count is None else count, self.nodes.at_or_before(end)
-        while node is not None and left > len(found) and node.last_id >= start:
-            first, stop = node.position(start), node.position(end + 1)
-            found += reversed(node.entries(max(first, stop - left + len(found)), stop))
+        wanted = self.length if count is None else count
+        node = self.nodes.at_or_before(end)
+        while node is not None and wanted > len(found) and node.last_id >= start:
+            first = node.position(start)
+            stop = node.position(end + 1)
+            found += reversed(node.entries(max(first, stop - wanted + len(found)), stop))
             node = self.nodes.at_or_before(node.first_id - 1)
         return found
 
@@ -95,18 +96,7 @@ class Stream(StreamEntries):
             yield from found
             start = found[-1][0] + 1
 
-    # --- consumer group progress -------------------------------------------------------------------
-
-    def lag(self, group: ConsumerGroup) -> int | None:
-        """Return how many entries the group has yet to read, or None if deletions make that unknown."""
-        if not self.entries_added or not self.length:
-            return 0
-        if max(group.last_id, self.max_deleted_id) < self.first_id:
-            return self.length
-        read = group.entries_read
-        if read is None or self._has_gaps_from(group.last_id):
-            read = self.count_added_until(group.last_id)
-        return None if read is None else as_int64(self.entries_added - read)
+    # --- the whole stream --------------------------------------------------------------------------
 
     def check(self) -> None:
         """Raise InvariantError unless nodes, counts and groups are in order."""
@@ -128,7 +118,7 @@ class Stream(StreamEntries):
             self.producers.check()
 
     def pieces(self) -> list[object]:
-        """See `ValueType.pieces`."""
+        """Return the parts of the stream, so that a deleted one can be freed in steps."""
         nodes = [node for _, chunk in self.nodes.chunks for node in chunk]
         batches = (nodes[start : start + NODES_PER_PIECE] for start in range(0, len(nodes), NODES_PER_PIECE))
         producers = () if self.producers is None else self.producers.pieces()
@@ -137,11 +127,16 @@ class Stream(StreamEntries):
     def copied(self) -> Stream:
         """Return an independent copy."""
         other = Stream()
-        other.length, other.last_id = self.length, self.last_id
-        other.max_deleted_id, other.entries_added = self.max_deleted_id, self.entries_added
-        other.radix_nodes, other._earlier_bytes = self.radix_nodes, self._earlier_bytes
+        other.length = self.length
+        other.last_id = self.last_id
+        other.max_deleted_id = self.max_deleted_id
+        other.entries_added = self.entries_added
+        other.radix_nodes = self.radix_nodes
+        other._earlier_bytes = self._earlier_bytes
         other.nodes = self.nodes.copy()
-        self._token, other._token = object(), object()
+        # With new tokens, neither stream owns the nodes. The filler would write to a shared one.
+        self._token = object()
+        other._token = object()
         self.filler = None
         other.producers = None if self.producers is None else self.producers.copy()
         for name, group in self.groups.items():

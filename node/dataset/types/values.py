@@ -116,7 +116,10 @@ def _container(
     digest: Callable[[int, C], int],
     allocations: Callable[[C, EncodingLimits], int] | None = None,
 ) -> ValueType[C]:
-    """Only the compiled containers have `pieces`, and only the compiled store calls it."""
+    """Describe a container type, whose operations are methods of its values.
+
+    Only the compiled containers have `pieces`, and only the compiled store calls it.
+    """
     copied, memory_bytes, check, pieces = map(methodcaller, ("copied", "memory_bytes", "check", "pieces"))
     return ValueType(
         name,

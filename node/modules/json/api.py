@@ -12,7 +12,7 @@ __all__ = ["Document", "Path", "parse_path", "to_text"]
 
 
 def parse_path(text: bytes) -> Path:
-    """Raises CommandError for an invalid path."""
+    """Parse a JSONPath or a legacy path. Raises CommandError if it is invalid."""
     path = path_of(text)
     if path.error:
         raise CommandError(path.error)

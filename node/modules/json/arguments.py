@@ -14,11 +14,11 @@ from shoal.node.modules.json.limits import (
     TOO_LARGE,
     TOO_MANY_COPIES,
 )
-from shoal.node.modules.json.nodes import ARRAY, OBJECT, Route, kind_of
+from shoal.node.modules.json.nodes import ARRAY, OBJECT, Route
 from shoal.node.modules.json.path_budget import PathBudget
 from shoal.node.modules.json.paths import Match, Path
 from shoal.node.modules.json.syntax_errors import NOT_UTF8, JsonError
-from shoal.node.modules.json.text import canonical, text_loops
+from shoal.node.modules.json.text import canonical, node_loops, text_loops
 from shoal.plugin import Call, CommandError, require_integer
 
 WRONG_TYPE = "Existing key has wrong Redis type"
@@ -29,6 +29,7 @@ SMALL_BYTES = 1 << 20
 
 
 def read(call: Call, key: bytes) -> Document | None:
+    """Return the document at a key, or None if it is missing. Raises CommandError for another type."""
     value = call.db.read(key)
     if value is None or type(value) is Document:
         return value
@@ -36,6 +37,7 @@ def read(call: Call, key: bytes) -> Document | None:
 
 
 def for_change(call: Call, key: bytes) -> Document | None:
+    """Like `read`, for a document that the command modifies in place."""
     try:
         return call.db.change_as(key, Document)
     except CommandError:
@@ -43,17 +45,23 @@ def for_change(call: Call, key: bytes) -> Document | None:
 
 
 def existing(document: Document | None) -> Document:
+    """Return the document, or raise the error for a missing key."""
     if document is None:
         raise CommandError(NO_KEY, is_conflict=True)
     return document
 
 
 def value_of(call: Call, text: bytes, error_code: str = "") -> bytes:
-    """Return the canonical form of an argument."""
+    """Return the canonical form of a JSON argument, or raise its syntax error.
+
+    `error_code` goes before the reason in the error, since only some commands of Redis begin it with `ERR`. A
+    replayed write may be nested more deeply, and may have text after its value.
+    """
     try:
         return canonical(text, MAX_DEPTH)
     except JsonError as error:
-        reason, value_end = str(error), error.value_end
+        reason = str(error)
+        value_end = error.value_end
     if call.is_replaying:  # Redis Stack ignores what follows a value
         try:
             return canonical(text[:value_end], MAX_STORED_DEPTH)
@@ -71,6 +79,7 @@ def wrong_arity(name: str) -> CommandError:
 
 
 def no_such_path(path: bytes, otherwise: bytes = b"") -> CommandError:
+    """Return the error for a path without a usable match. `otherwise` is a phrase like `not an array`."""
     return CommandError(
         b"ERR Path '%b' does not exist%b" % (path, otherwise and b" or " + otherwise), is_conflict=True
     )
@@ -81,8 +90,11 @@ def wrong_kind(expected: bytes, found: bytes) -> CommandError:
 
 
 def targets_of(matches: Sequence[Match], kinds: Container[int], path: Path, otherwise: bytes) -> list[Match]:
-    """Return the matches that a write applies to. A legacy path must have one."""
-    targets = [match for match in matches if kind_of(match[1]) in kinds]
+    """Return the matches that a write applies to: those whose values are of one of `kinds`.
+
+    A legacy path must have one, or else this raises `no_such_path` with the phrase `otherwise`.
+    """
+    targets: list[Match] = node_loops.of_kinds(matches, kinds)
     if path.is_legacy and not targets:
         raise no_such_path(path.text, otherwise)
     return targets
@@ -93,14 +105,21 @@ def check_growth(
 ) -> None:
     """Refuse to put a value at these routes if the document would exceed a limit.
 
-    `extra` is further growth, and `work` is what each copy takes besides its bytes.
+    The limits are on its depth and size and, with several routes, on the memory and work for the copies. A
+    replayed write has only a limit on the depth. `extra` is further growth in bytes, and `work` is the cost
+    of each copy besides that of its bytes.
     """
     if not routes:
         return
     depth = len(routes[0]) if len(routes) == 1 else max(map(len, routes))
     is_replaying = call.keyspace.is_replaying
-    room = (MAX_STORED_DEPTH if is_replaying else MAX_DEPTH) - depth
-    if len(value) > 2 * room and value[0] in (OBJECT, ARRAY) and text_loops.survey(value)[0] > room:
+    depth_left = (MAX_STORED_DEPTH if is_replaying else MAX_DEPTH) - depth
+    # Each level takes two brackets, so a short value needs no scan for its depth.
+    if (
+        len(value) > 2 * depth_left
+        and value[0] in (OBJECT, ARRAY)
+        and text_loops.survey(value)[0] > depth_left
+    ):
         raise CommandError(TOO_DEEP)
     if len(document.node) + len(routes) * len(value) + extra > MAX_BYTES and not is_replaying:
         raise CommandError(TOO_LARGE)
@@ -117,15 +136,18 @@ def outermost(routes: Sequence[Route]) -> list[Route]:
     """Drop repeated routes, and those that lead through another."""
     if len(routes) < 2:
         return list(routes)
-    unique, is_covered = dict.fromkeys(routes), dict[Route, bool]()
+    unique = dict.fromkeys(routes)
+    # For each parent seen so far: whether it, or one of its ancestors, is among the routes.
+    is_covered = dict[Route, bool]()
 
     def is_inner(route: Route) -> bool:
+        """Whether an ancestor of this route is among the routes."""
         if not route:
             return False
         if (answer := is_covered.get(parent := route[:-1])) is None:
             answer = is_covered[parent] = parent in unique or is_inner(parent)
         return answer
 
-    if len(set(map(len, unique))) == 1:
+    if len(set(map(len, unique))) == 1:  # routes of equal length cannot lead through each other
         return list(unique)
     return [route for route in unique if not is_inner(route)]

@@ -1,4 +1,9 @@
-"""The commands for arrays."""
+"""The commands for arrays.
+
+`written` is a path as the client wrote it. A JSONPath, which begins with `$`, gets a list with a reply for
+each match. A legacy path gets one reply. A match is a pair of a route (the names and indexes that lead to a
+value) and a node (that value, as `nodes.py` stores it).
+"""
 
 from __future__ import annotations
 
@@ -24,6 +29,7 @@ from shoal.node.modules.json.nodes import (
     ARRAY,
     NUMBERS,
     OBJECT,
+    STRING,
     Node,
     are_equal,
     as_array,
@@ -48,10 +54,13 @@ from shoal.node.modules.json.text import as_number, as_values, text_loops
 from shoal.plugin import Budget, Call, CommandError, Reply
 
 NOT_AN_ARRAY = b"not an array"
+_SAFE_DIGITS = 19
+"""An integer with fewer digits is never taken for a double."""
 
 
 def json_arrlen(call: Call, key: bytes, written: bytes = b".", *ignored: bytes) -> Reply:
-    path, document = path_of(written), read(call, key)
+    path = path_of(written)
+    document = read(call, key)
     if not path.is_legacy:
         return for_each(path, existing(document), ARRAY, count_of)
     if document is None:
@@ -64,14 +73,21 @@ def json_arrlen(call: Call, key: bytes, written: bytes = b".", *ignored: bytes) 
 
 
 def json_arrindex(call: Call, key: bytes, written: bytes, text: bytes, *limits: bytes) -> Reply:
+    """JSON.ARRINDEX: return the first index of the value `text` in each matching array, or -1.
+
+    `limits` are the optional start and stop of the range to search.
+    """
     path = path_of(written)
     start = integer_of(limits[0]) if limits else 0
     stop = integer_of(limits[1]) if len(limits) > 1 else 0
     if len(limits) > 2:
         raise wrong_arity("json.arrindex")
-    value, document = value_of(call, text, "ERR "), read(call, key)
+    value = value_of(call, text, "ERR ")
+    document = read(call, key)
     if document is None:
         raise no_such_path(written)
+    if not limits and (position := _index_in_piece(document, path, value)) is not None:
+        return position if path.is_legacy else [position]
     budget = budget_for(len(document.node), factor=3)
     index = partial(_Sought(value, budget).index, start, stop)
     if not path.is_legacy:
@@ -81,24 +97,44 @@ def json_arrindex(call: Call, key: bytes, written: bytes, text: bytes, *limits: 
     return index(node)
 
 
+def _index_in_piece(document: Document, path: Path, value: bytes) -> int | None:
+    """Try the fast path of JSON.ARRINDEX: return the first index of `value`, or -1 if it is absent.
+
+    Returns None unless the path leads straight to an array that is stored as one text, and the value is a
+    string or a short integer without a sign. Those have one spelling, so their texts can be compared.
+    """
+    if path.route is None or not (value[0] == STRING or (value.isdigit() and len(value) < _SAFE_DIGITS)):
+        return None
+    array = follow(document.node, path.route)
+    if type(array) is not bytes or array[0] != ARRAY:
+        return None
+    elements = text_loops.split(array, 1, len(array) - 1)
+    return elements.index(value) if value in elements else -1
+
+
 class _Sought:
-    """The value of JSON.ARRINDEX. Most scalars have one spelling, so their text is compared."""
+    """The value that JSON.ARRINDEX looks for. Most scalars have one spelling, so their text is compared."""
 
     def __init__(self, text: bytes, budget: Budget) -> None:
-        self._text, self._spend = text, budget.spend
+        self._text = text
+        self._spend = budget.spend
         self._spellings: tuple[bytes, ...] = (b"0.0", b"-0.0") if text in (b"0.0", b"-0.0") else (text,)
+        """The texts that equal the value. Empty for a container or a huge number, which must be decoded."""
         if text[0] in (OBJECT, ARRAY) or (text[0] in NUMBERS and abs(as_number(text)) >= 1 << 63):
             self._spellings = ()
         self._value = None if self._spellings else as_values(text)[0]
+        """The decoded value, if it has no spellings."""
 
     def index(self, start: int, stop: int, node: Node) -> int:
+        """Return the value's first index in a range of the array `node`, or -1. A `stop` of 0 is the end."""
         self._spend(2 * PYTHON_STEP)
         runs: Iterable[tuple[Node, int]]
         if isinstance(node, bytes) and not (start or stop):
             runs = ((node[1:-1], 0),)
         else:
             array = as_array(node)
-            start, stop = _clamped(start, array.count), slice(stop or None).indices(array.count)[1]
+            start = _clamped(start, array.count)
+            stop = slice(stop or None).indices(array.count)[1]
             runs = array.cut(start, stop)
         for run, count in runs:
             self._spend(PYTHON_STEP, 8 * len(run))
@@ -108,10 +144,12 @@ class _Sought:
         return -1
 
     def _position(self, run: Node) -> int | None:
+        """Return the value's first index within a run of comma-separated elements, or None."""
         if self._spellings:
             padded = b",%b," % run if isinstance(run, bytes) else b""
             first = None
             for spelling in self._spellings:
+                # The quick search may also hit within a nested value or a string, so splitting confirms it.
                 if padded.find(b",%b," % spelling) >= 0:
                     texts = text_loops.split(padded, 1, len(padded) - 1)[:first]
                     self._spend(len(texts))
@@ -128,14 +166,18 @@ class _Sought:
 
 
 def _clamped(index: int, count: int) -> int:
-    """The nearest index that exists, or 0."""
+    """Return the nearest index that exists, or 0 for an empty array. A negative one counts from the end."""
     return max(index + count if index < 0 else min(index, count - 1), 0)
 
 
 def _change_each(
     document: Document, path: Path, matches: Sequence[Match], change: Callable[[Node], tuple[Node, Reply]]
 ) -> Reply:
-    """Change each match that is an array. Inner arrays come first, because the outer ones move them."""
+    """Apply `change` to each match that is an array, and return the command's reply.
+
+    `change` returns the new array and the reply for it. Other matches get a null, and a legacy path gets only
+    the reply for the last array. Inner arrays come first, because changing the outer ones moves them.
+    """
     if len(matches) == 1 and isinstance(text := matches[0][1], bytes) and text[0] == ARRAY:
         node, result = change(text)
         document.replace(matches[0][0], bytes(node))
@@ -144,6 +186,7 @@ def _change_each(
     targets = [at for at, (_, node) in enumerate(matches) if kind_of(node) == ARRAY]
 
     def changed(node: Node) -> Node:
+        """Apply `change`, and store its reply for the match at which the loop below is."""
         node, results[at] = change(node)
         return node
 
@@ -153,18 +196,35 @@ def _change_each(
 
 
 def json_arrappend(call: Call, key: bytes, written: bytes, *texts: bytes) -> Reply:
-    return _insert(call, key, path_of(written), None, texts, "json.arrappend")
+    """JSON.ARRAPPEND: append the values `texts` to each matching array, and reply with the new lengths."""
+    path = path_of(written)
+    values = [value_of(call, text) for text in texts]
+    document = existing(for_change(call, key))
+    route = path.route
+    if route is None or (array := follow(document.node, route)) is None or kind_of(array) != ARRAY:
+        return _insert(call, key, document, path, None, values)
+    # The fast path, for a path that leads straight to one array.
+    check_growth(call, document, (route,), b"[%b]" % b",".join(values))
+    count = count_of(array)
+    document.update(route, lambda node: spliced(node, count, count, values))
+    call.db.changed(key, "json.arrappend")
+    return count + len(values) if path.is_legacy else [count + len(values)]
 
 
 def json_arrinsert(call: Call, key: bytes, written: bytes, index: bytes, *texts: bytes) -> Reply:
-    return _insert(call, key, path_of(written), integer_of(index), texts, "json.arrinsert")
+    path = path_of(written)
+    position = integer_of(index)
+    values = [value_of(call, text) for text in texts]
+    return _insert(call, key, existing(for_change(call, key)), path, position, values)
 
 
 def _insert(
-    call: Call, key: bytes, path: Path, index: int | None, texts: Sequence[bytes], event: str
+    call: Call, key: bytes, document: Document, path: Path, index: int | None, values: Sequence[bytes]
 ) -> Reply:
-    values = [value_of(call, text) for text in texts]
-    document = existing(for_change(call, key))
+    """Insert `values` before `index` in each matching array, or append them if it is None.
+
+    Replies with the new lengths. If the index is out of bounds for one array, none is changed.
+    """
     matches = path.find(document.node, call.is_replaying)
     targets = []
     for route, node in matches:
@@ -183,20 +243,28 @@ def _insert(
 
     reply = _change_each(document, path, matches, insert)
     if targets:
-        call.db.changed(key, event)
+        call.db.changed(key, "json.arrappend" if index is None else "json.arrinsert")
     return reply
 
 
 def json_arrpop(call: Call, key: bytes, *arguments: bytes) -> Reply:
-    layout, has_format = None, False
+    """JSON.ARRPOP key [FORMAT format] [path [index]]: remove and return an element of each matching array.
+
+    The default is the last element, and an index out of range means the nearest one. An empty array gives a
+    null. Elements are returned as JSON text, unless the format asks for the types of RESP3.
+    """
+    layout = None
+    has_format = False
     if len(arguments) > 1 and arguments[0].upper() == b"FORMAT":
         if arguments[1] not in (b"STRINGS", b"EXPAND1", b"EXPAND"):
             raise CommandError(WRONG_FORMAT)
         if call.protocol == 2 and not call.is_replaying:
             raise CommandError(NO_FORMAT_IN_RESP2)
         layout = None if arguments[1] == b"STRINGS" else Layout(format=arguments[1])
-        arguments, has_format = arguments[2:], True
-    path, index = path_of(arguments[0] if arguments else b"."), -1
+        arguments = arguments[2:]
+        has_format = True
+    path = path_of(arguments[0] if arguments else b".")
+    index = -1
     if len(arguments) > 1:
         with suppress(CommandError):  # as in Redis, anything but an integer means the last element
             index = integer_of(arguments[1])
@@ -223,7 +291,10 @@ def json_arrpop(call: Call, key: bytes, *arguments: bytes) -> Reply:
 
 
 def json_arrtrim(call: Call, key: bytes, written: bytes, first: bytes, last: bytes, *ignored: bytes) -> Reply:
-    path, start, stop = path_of(written), integer_of(first), integer_of(last)
+    """JSON.ARRTRIM: keep only the elements from `first` to `last`, inclusive. Return the new lengths."""
+    path = path_of(written)
+    start = integer_of(first)
+    stop = integer_of(last)
     document = existing(for_change(call, key))
     matches = path.find(document.node, call.is_replaying)
     targets = targets_of(matches, (ARRAY,), path, NOT_AN_ARRAY)

@@ -28,22 +28,32 @@ lazy_type("ReJSON-RL", f"{PACKAGE}.document")
 
 DELETES_EMPTY = directive("json.delete-empty-documents", YesNo(False))
 
-_READS, _WRITES, _GROWS = Flag.READONLY, Flag.WRITE, Flag.WRITE | Flag.DENYOOM
-_READ, _UPDATE = KeyUse.RO | KeyUse.ACCESS, KeyUse.RW | KeyUse.ACCESS | KeyUse.UPDATE
+_READS = Flag.READONLY
+_WRITES = Flag.WRITE
+_GROWS = Flag.WRITE | Flag.DENYOOM
+_READ = KeyUse.RO | KeyUse.ACCESS
+_UPDATE = KeyUse.RW | KeyUse.ACCESS | KeyUse.UPDATE
 _KEYS = {
     "JSON.MGET": (key_at(1, _READ, last=-2),),
     "JSON.MSET": all_keys(_UPDATE, step=3),
     "JSON.DEBUG": (key_at(2, _READ, last=-1, step=2),),  # HELP has no key
 }
 _SINCE = {"JSON.CLEAR": "2.0.0", "JSON.TOGGLE": "2.0.0", "JSON.MERGE": "2.6.0", "JSON.MSET": "2.6.0"}
-_READ_KEY, _UPDATED_KEY = one_key(_READ), one_key(_UPDATE)
+_READ_KEY = one_key(_READ)
+_UPDATED_KEY = one_key(_UPDATE)
 
-KEY, PATH, VALUE = key_arg(), Arg("path"), Arg("value")
-ANY_PATH, VALUES = Arg("path", optional=True), Arg("value", multiple=True)
-NUMBER, START, STOP = Arg("value", "double"), Arg("start", "integer"), Arg("stop", "integer")
+KEY = key_arg()
+PATH = Arg("path")
+VALUE = Arg("value")
+ANY_PATH = Arg("path", optional=True)
+VALUES = Arg("value", multiple=True)
+NUMBER = Arg("value", "double")
+START = Arg("start", "integer")
+STOP = Arg("stop", "integer")
 
 
 def _declare(name: str, arity: int, flags: Flag, function: str, summary: str, *arguments: Arg) -> None:
+    """Declare a JSON command. `function` is its handler as `module.name`, which is imported on first use."""
     module, _, handler = function.partition(".")
     command(
         name,

@@ -14,22 +14,29 @@ from shoal.node.modules.json.nodes import Array, Change, Node, Object, Route, ov
 from shoal.node.modules.json.text import canonical
 from shoal.plugin import Item, Items, Loading, ModuleValue, data_type
 
-WITH_INDEX_VERSION, TEXT_VERSION, CBOR_VERSION = 2, 3, 4
-"""RedisJSON 2.0's previews saved the name of an index. Redis 8.8 saves CBOR. All read the text."""
+WITH_INDEX_VERSION = 2
+"""The encoding of RedisJSON 2.0's previews, which saved the name of an index after the text."""
+TEXT_VERSION = 3
+"""The encoding that Shoal saves, because later releases of Redis read it too."""
+CBOR_VERSION = 4
+"""The encoding that Redis 8.8 saves."""
 
 COMMAND_BYTES = 64 * 1024
 """A larger object or array is moved with several commands."""
 COMMAND_VALUES = 500
+"""A command that fills an object or array ends once it has this many arguments for its children."""
 _DOCUMENT_BYTES = 56
 _PIECES_PER_STEP = 1000
 _PLAIN_NAME = re.compile(rb'"[^\\ ][^\\]{0,200}"')
-"""A name that Redis too finds in a path."""
+"""A quoted member name that Redis, too, can address in a path."""
 
 Command = tuple[bytes, ...]
 
 
 @data_type("ReJSON-RL", version=TEXT_VERSION, also_loads=(WITH_INDEX_VERSION, CBOR_VERSION))
 class Document(ModuleValue):
+    """A JSON document. `node` is its root: JSON text, or a branch if it is a long object or array."""
+
     __slots__ = ("node",)
 
     is_built_in = True
@@ -42,9 +49,11 @@ class Document(ModuleValue):
         return self.node
 
     def update(self, route: Route, change: Change) -> None:
+        """Replace the value at an existing route with what `change` returns for it."""
         self.node = packed(updated(self.node, route, change))
 
     def replace(self, route: Route, text: bytes) -> None:
+        """Replace the value at an existing route with canonical text, by the fast path if that applies."""
         node = overwritten(self.node, route, text)
         self.node = packed(updated(self.node, route, lambda old: text)) if node is None else node
 
@@ -63,17 +72,19 @@ class Document(ModuleValue):
         return _pieces(self.node)
 
     def save(self) -> Iterator[Item]:
+        """Yield the document's text as one item: a list of its parts if it is long. None is a pause."""
         if isinstance(self.node, bytes):
             yield self.node
             return
         parts: list[bytes] = []
         steps = self.node.add_text(parts)
-        while len(list(islice(steps, 8))) == 8:
+        while len(list(islice(steps, 8))) == 8:  # pause after every eight steps, until they run out
             yield None
         yield parts if len(self.node) > COMMAND_BYTES else b"".join(parts)
 
     @classmethod
     def load(cls, items: Items) -> Loading[Self]:
+        """Read a document in any of the three encodings. The name of an index is skipped."""
         data = yield from items.string()
         if items.version == WITH_INDEX_VERSION and (yield from items.unsigned()):
             yield from items.string()
@@ -87,13 +98,14 @@ class Document(ModuleValue):
 
 
 def _is_split(node: Node) -> bool:
+    """Whether a value is built with several commands. An object's names must all be usable in paths."""
     if isinstance(node, bytes) or len(node) <= COMMAND_BYTES:
         return False
     return isinstance(node, Array) or all(map(_PLAIN_NAME.fullmatch, node.members))
 
 
 def _beginning(node: Node) -> bytes:
-    """The text of a value, or an empty container if its contents follow."""
+    """Return the text with which a value is created: all of it, or an empty container if it is split."""
     return (b"{}" if isinstance(node, Object) else b"[]") if _is_split(node) else bytes(node)
 
 
@@ -110,15 +122,18 @@ def _filling(key: bytes, path: bytes, node: Node) -> Iterator[Command]:
         child_path = b"%b[%d]" % (path, step) if isinstance(step, int) else b"%b[%b]" % (path, step)
         arguments += (_beginning(child),) if is_array else (key, child_path, _beginning(child))
         size += len(child)
+        # A child that is split exceeds the limit alone, so it is always the last of its command.
         if size > COMMAND_BYTES or len(arguments) >= COMMAND_VALUES:
             yield (*head, *arguments)
             yield from _filling(key, child_path, child)
-            arguments, size = [], 0
+            arguments = []
+            size = 0
     if arguments:
         yield (*head, *arguments)
 
 
 def _pieces(node: Node) -> list[object]:
+    """Return a branch's children in groups that are freed one at a time. See `ModuleValue.pieces`."""
     if isinstance(node, bytes):
         return []
     held = [*node.members, *node.members.values()] if isinstance(node, Object) else node.runs
@@ -127,4 +142,5 @@ def _pieces(node: Node) -> list[object]:
 
 
 def _with_inner_pieces(held: list[Node]) -> list[object]:
+    """Return the further pieces of a group of children: one for each that is a branch itself."""
     return [partial(_pieces, node) for node in held if not isinstance(node, bytes)]

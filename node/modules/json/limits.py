@@ -10,16 +10,29 @@ MAX_BYTES = 512 * 1024 * 1024
 MAX_PATH_BYTES = 64 * 1024
 MAX_FILTER_DEPTH = 32
 
-FREE_WORK, WORK_PER_BYTE, STEPS_PER_VALUE, WORK_PER_PATH = 20_000_000, 4, 24, 500
-"""For the paths of one command. See `path_budget.py`.
-
-A unit is about a tenth of a microsecond: one value in a loop that runs in C.
-"""
-PYTHON_STEP, REPEATED_WRITE, READ_BYTES_PER_UNIT = 10, 50, 64
-PRINTING, COPYING = 2, 4
+# The work of one command's paths; see `path_budget.py`.
+# A unit is about a tenth of a microsecond: one value in a loop that runs in C.
+FREE_WORK = 20_000_000
+"""What a command may spend on any document."""
+WORK_PER_BYTE = 4
+"""The further allowance of work for each byte that the paths search."""
+STEPS_PER_VALUE = 24
+"""The further allowance of steps, which are all work but reading bytes, for each value that they search."""
+WORK_PER_PATH = 500
+"""The further allowance for each path or key of a command that has several."""
+PYTHON_STEP = 10
+"""The cost of one step that runs in Python."""
+REPEATED_WRITE = 50
+"""The cost of each repeated match of a write."""
+READ_BYTES_PER_UNIT = 64
+PRINTING = 2
+COPYING = 4
 """How many times as long as reading a text it takes to put it in a reply, and in a document."""
-FREE_MEMORY, MEMORY_PER_BYTE = 256 << 20, 6
-BYTES_PER_VALUE, BYTES_PER_MATCH = 40, 120
+
+FREE_MEMORY = 256 << 20
+MEMORY_PER_BYTE = 6
+BYTES_PER_VALUE = 40
+BYTES_PER_MATCH = 120
 """What a read and a write hold for a match, besides its text and its route."""
 
 TOO_DEEP = "ERR recursion limit exceeded"

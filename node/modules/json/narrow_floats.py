@@ -1,4 +1,7 @@
-"""Redis 8.8 can keep an array of numbers in 16 or 32 bits each. Shoal keeps the text that they stand for."""
+"""Rounds numbers to floats of 16 or 32 bits, for JSON.SET's option FPHA and for Redis's files.
+
+Redis 8.8 can keep an array of numbers in such a type. Shoal keeps the text that they stand for.
+"""
 
 from __future__ import annotations
 
@@ -15,12 +18,13 @@ _FEWEST_DIGITS = {"F16": 3, "BF16": 2, "F32": 6, "F64": 15}
 
 
 def rounded(number: float, kind: str) -> float:
-    """Return the nearest number of a type, or infinity."""
+    """Return the nearest number that the float type `kind` can hold, or infinity if it overflows."""
     try:
         data = struct.pack(_FORMATS[kind], number)
     except OverflowError:
         return math.inf
     if kind == "BF16":
+        # A bfloat16 is the upper half of a float. Round to that half, with ties to even.
         bits = int.from_bytes(data, "little")
         data = ((bits + 0x7FFF + (bits >> 16 & 1)) & 0xFFFF0000).to_bytes(4, "little")
     nearest: float = struct.unpack(_FORMATS[kind], data)[0]
@@ -53,11 +57,16 @@ def as_written(number: float, kind: str) -> float:
 
 
 def _is_short(number: float) -> bool:
+    """Whether six significant digits give the number exactly."""
     return float(f"{number:.6g}") == number
 
 
 def narrowed(value: Any, kind: str) -> Any:
-    """Round each array that has only numbers, and a double among them. Raises OverflowError."""
+    """Return a decoded value with its arrays rounded to the float type `kind`, at any depth.
+
+    Only an array that has only numbers, and a double among them, is rounded. Raises OverflowError if one of
+    them does not fit.
+    """
     if isinstance(value, dict):
         return {name: narrowed(member, kind) for name, member in value.items()}
     if not isinstance(value, list):

@@ -19,14 +19,15 @@ from itertools import accumulate, chain, islice
 from typing import Any, TypeAlias
 
 from shoal.node.modules.json.limits import PYTHON_STEP
-from shoal.node.modules.json.text import as_number, text_loops
+from shoal.node.modules.json.text import as_number, node_loops, text_loops
 
 PIECE_BYTES = 1024
 MAX_MEMBERS_TO_SWAP = 256
 """Redis moves an object's last member to the place of a deleted one. In a dict, that takes linear time."""
 
 OBJECT, ARRAY, STRING = b'{["'
-NUMBERS, BOOLEANS = b"-0123456789", b"tf"
+NUMBERS = b"-0123456789"
+BOOLEANS = b"tf"
 """A node's kind is the first byte of its text."""
 
 _EMPTY_BYTES = b"".__sizeof__()
@@ -58,7 +59,7 @@ class Branch:
         """The memory of the children."""
 
     def __len__(self) -> int:
-        return self._length + 1 if self._length else 2
+        return self._length + 1 if self._length else 2  # the closing bracket replaces the last comma
 
     def __bytes__(self) -> bytes:
         if self._length < 64 * PIECE_BYTES:
@@ -69,23 +70,27 @@ class Branch:
         return b"".join(parts)
 
     def add_text(self, parts: list[bytes]) -> Iterator[None]:
-        """Append the text to a list, in steps."""
+        """Append the parts of the text to a list, yielding now and then so that the caller can pause."""
         raise NotImplementedError
 
     def _joined_text(self) -> bytes:
-        """This is quicker to begin than `add_text`, but copies the text once for each level."""
+        """Return the text. This is quicker to begin than `add_text`, but copies once for each level."""
         raise NotImplementedError
 
     def _grow(self, text_bytes: int) -> None:
+        """Update the totals after a child's text has grown by this many bytes, or shrunk if negative."""
         self._length += text_bytes
         self._size += text_bytes
 
     def _count(self, node: Node, sign: int) -> None:
+        """Add a child or a member's name to the totals if `sign` is 1, or subtract it if that is -1."""
         self._length += sign * (len(node) + 1)
         self._size += sign * node.__sizeof__()
 
     def _changed(self, node: Node, change: Change) -> Node:
-        length, size = len(node), node.__sizeof__()
+        """Apply a change to a child and update the totals. Return the new child, for the caller to store."""
+        length = len(node)
+        size = node.__sizeof__()
         node = packed(change(node))
         self._length += len(node) - length
         self._size += node.__sizeof__() - size
@@ -93,9 +98,11 @@ class Branch:
 
 
 class Object(Branch):
-    """The members by their quoted names."""
+    """A JSON object as a branch. `members` has the values by their quoted names."""
 
     __slots__ = ("members",)
+
+    kind = OBJECT
 
     def __init__(self, members: dict[bytes, Node], length: int, size: int) -> None:
         super().__init__(length, size)
@@ -104,8 +111,20 @@ class Object(Branch):
     def __sizeof__(self) -> int:
         return _BRANCH_BYTES + self.members.__sizeof__() + self._size
 
+    @property
+    def count(self) -> int:
+        return len(self.members)
+
     def locate(self, step: Step) -> Place | None:
         return (self.members, step, 0) if step in self.members else None
+
+    def follow(self, route: Route, at: int = 0) -> Node | None:
+        """Return the node to which `route[at:]` leads, or None. There must be at least one step."""
+        node = self.members.get(route[at])  # type: ignore[arg-type]  # an index finds nothing
+        at += 1
+        if node is None or at == len(route):
+            return node
+        return text_loops.part(node, 0, route, at) if isinstance(node, bytes) else node.follow(route, at)
 
     def update(self, name: Step, change: Change) -> None:
         assert type(name) is bytes
@@ -117,6 +136,7 @@ class Object(Branch):
         self._count(node, 1)
 
     def remove(self, name: bytes) -> None:
+        """Remove a member. Unless the object has very many, the last one takes its place, as in Redis."""
         members = self.members
         self._count(name, -1)
         self._count(members[name], -1)
@@ -128,6 +148,7 @@ class Object(Branch):
             self.members = dict(items[:-1])
 
     def copied(self) -> Object:
+        """Return a copy that shares the texts. A copied branch may take less memory, so it is recounted."""
         members = self.members.copy()
         size = self._size
         for name in [name for name, node in members.items() if type(node) is not bytes]:
@@ -137,7 +158,7 @@ class Object(Branch):
         return Object(members, self._length, size)
 
     def _joined_text(self) -> bytes:
-        return text_loops.object_text(self.members)
+        return node_loops.object_text(self.members)
 
     def add_text(self, parts: list[bytes]) -> Iterator[None]:
         batch = [b"{"]
@@ -153,9 +174,11 @@ class Object(Branch):
 
 
 class Array(Branch):
-    """The elements in *runs*: texts with one or more of them and the commas between, or single branches."""
+    """A JSON array as a branch. Each of its *runs* is a text of comma-separated elements, or one branch."""
 
     __slots__ = ("_ends", "runs")
+
+    kind = ARRAY
 
     def __init__(self, runs: list[Node], ends: Iterable[int]) -> None:
         super().__init__(sum(map(len, runs)) + len(runs), sum([run.__sizeof__() for run in runs]))
@@ -171,10 +194,24 @@ class Array(Branch):
         return self._ends[-1] if self._ends else 0
 
     def locate(self, step: Step) -> Place | None:
+        """Return the `Place` of an element, or None for a name or an index beyond the end."""
         ends = self._ends
         if type(step) is not int or (at := bisect_right(ends, step)) == len(ends):
             return None
         return self.runs, at, step - ends[at - 1] if at else step
+
+    def follow(self, route: Route, at: int = 0) -> Node | None:
+        """Return the node to which `route[at:]` leads, or None. There must be at least one step."""
+        if (place := self.locate(route[at])) is None:
+            return None
+        runs, index, skipped = place
+        run: Node = runs[index]
+        at += 1
+        if isinstance(run, bytes) and (len(run) < PIECE_BYTES or run[0] != STRING):
+            return text_loops.part(run, skipped, route, at)
+        if at == len(route):  # a branch or a long string shares its run with no other value
+            return run
+        return None if isinstance(run, bytes) else run.follow(route, at)
 
     def elements(self, start: int, stop: int) -> Iterator[Node]:
         return chain.from_iterable(run for _, run in self.parts(start, stop))
@@ -187,19 +224,21 @@ class Array(Branch):
             start += count
 
     def runs_with(self, text: bytes) -> list[Node]:
-        """Return the runs that may have a text."""
+        """Return the runs that may contain a quoted member name."""
         return [run for run in self.runs if may_have(run, text)]
 
     def parts_with(self, text: bytes) -> Iterator[tuple[range, Sequence[Node]]]:
-        """Like `parts`, for the runs that may have a text."""
+        """Like `parts`, for the runs that may contain a quoted member name."""
         for at, run in enumerate(self.runs):
             if may_have(run, text):
                 yield from self.parts(self._start_of(at), self._ends[at])
 
     def update(self, index: Step, change: Change) -> None:
+        """Apply a change to one element. If a shared run would become too long, the runs are rebuilt."""
         assert type(index) is int
         at = bisect_right(self._ends, index)
-        run, begin = self.runs[at], self._start_of(at)
+        run = self.runs[at]
+        begin = self._start_of(at)
         if self._ends[at] - begin == 1 or not isinstance(run, bytes):
             self.runs[at] = self._changed(run, change)
             return
@@ -215,8 +254,10 @@ class Array(Branch):
     def splice(self, start: int, stop: int, elements: Iterable[Node]) -> None:
         """Replace a range of elements. The runs around it are joined if they fit, so that none stays tiny."""
         ends = self._ends
-        first, last = max(bisect_right(ends, start - 1) - 1, 0), min(bisect_right(ends, stop) + 2, len(ends))
-        begin, end = self._start_of(first), self._start_of(last)
+        first = max(bisect_right(ends, start - 1) - 1, 0)  # `runs[first:last]` are rebuilt
+        last = min(bisect_right(ends, stop) + 2, len(ends))
+        begin = self._start_of(first)
+        end = self._start_of(last)
         added = ((packed(element), 1) for element in elements)
         runs, counts = _joined(chain(self.cut(begin, start), added, self.cut(stop, end)))
         for run in self.runs[first:last]:
@@ -228,9 +269,18 @@ class Array(Branch):
             text_loops.shift(ends, last, growth)
         ends[first:last] = array("q", accumulate(counts, initial=begin))[1:]
 
+    def spliced(self, start: int, stop: int, elements: Sequence[bytes]) -> Array:
+        """Replace a range of elements in place, by a shortcut for `splice` if one applies. Return self."""
+        if elements and start == self.count:
+            self.extend(elements)
+        elif not self.splice_in_run(start, stop, elements):
+            self.splice(start, stop, elements)
+        return self
+
     def extend(self, elements: Sequence[bytes]) -> None:
         """Like `splice` at the end, but quicker if the last run has room."""
-        added, last = b",".join(elements), self.runs[-1] if self.runs else None
+        added = b",".join(elements)
+        last = self.runs[-1] if self.runs else None
         if isinstance(last, bytes) and len(last) + len(added) + 1 < PIECE_BYTES:
             self.runs[-1] = b",".join((last, added))
             self._ends[-1] += len(elements)
@@ -240,7 +290,8 @@ class Array(Branch):
 
     def splice_in_run(self, start: int, stop: int, elements: Sequence[bytes]) -> bool:
         """A shortcut for a `splice` that changes only one run. Returns False if it would do more."""
-        ends, runs = self._ends, self.runs
+        ends = self._ends
+        runs = self.runs
         at = bisect_right(ends, start)
         if at == len(ends) or stop > ends[at]:
             return False
@@ -250,7 +301,7 @@ class Array(Branch):
         new = text_loops.spliced(old, start - begin, stop - begin, b",".join(elements))
         if not 0 < len(new) < PIECE_BYTES:
             return False
-        for other in (at - 1, at + 1):
+        for other in (at - 1, at + 1):  # `splice` would join a neighbor if both fit in one piece
             if 0 <= other < len(runs) and len(runs[other]) + len(new) + 1 < PIECE_BYTES:
                 return False
         runs[at] = new
@@ -259,6 +310,7 @@ class Array(Branch):
         return True
 
     def _start_of(self, run: int) -> int:
+        """Return the index of the first element in the run at this position."""
         return self._ends[run - 1] if run else 0
 
     def cut(self, start: int, stop: int) -> Iterator[tuple[Node, int]]:
@@ -266,19 +318,23 @@ class Array(Branch):
         at = bisect_right(self._ends, start)
         skipped = start - self._start_of(at)
         while start < stop:
-            run, end = self.runs[at], self._ends[at]
+            run = self.runs[at]
+            end = self._ends[at]
             if skipped and isinstance(run, bytes):
                 run = run[text_loops.skip(run, skipped) :]
             if stop < end and isinstance(run, bytes):
-                run, end = run[: text_loops.skip(run, stop - start) - 1], stop
+                run = run[: text_loops.skip(run, stop - start) - 1]
+                end = stop
             yield run, end - start
-            start, at, skipped = end, at + 1, 0
+            start = end
+            at += 1
+            skipped = 0
 
     def copied(self) -> Array:
         return Array(list(map(copied, self.runs)), self._ends)
 
     def _joined_text(self) -> bytes:
-        return b"[%b]" % text_loops.joined(self.runs)
+        return b"[%b]" % node_loops.joined(self.runs)
 
     def add_text(self, parts: list[bytes]) -> Iterator[None]:
         separator = b"["
@@ -290,6 +346,7 @@ class Array(Branch):
 
 
 def _joined(parts: Iterable[tuple[Node, int]]) -> tuple[list[Node], list[int]]:
+    """Join neighboring texts while they fit in one piece. Return the runs and their numbers of elements."""
     runs: list[Node] = []
     counts: list[int] = []
     for run, count in parts:
@@ -307,7 +364,7 @@ def _joined(parts: Iterable[tuple[Node, int]]) -> tuple[list[Node], list[int]]:
 
 
 def packed(node: Node) -> Node:
-    """Return the form in which a value is stored."""
+    """Return the form in which a value is stored: a branch for a long object or array, and otherwise text."""
     if not isinstance(node, bytes):
         return node._joined_text() if node._length + 1 < PIECE_BYTES else node
     return node if len(node) < PIECE_BYTES or node[0] == STRING else _read_long(node, 0)[0]
@@ -327,7 +384,7 @@ def as_array(node: Node) -> Array:
 
 
 def _read_long(text: bytes, start: int) -> tuple[Node, int]:
-    """Return a long value and its end."""
+    """Return the long value at `start` as a node, and the position after it."""
     if text[start] == OBJECT:
         return _read_object(text, start)
     if text[start] == ARRAY:
@@ -337,32 +394,36 @@ def _read_long(text: bytes, start: int) -> tuple[Node, int]:
 
 
 def _read_object(text: bytes, start: int) -> tuple[Object, int]:
+    """Return the object at `start` as a branch, and the position after it."""
     members: dict[bytes, Node] = {}
     at = start + 1
     extra_size = 0
     while text[at] == STRING:
         at = text_loops.take_members(text, at, PIECE_BYTES, members)
-        if text[at] == STRING:
+        if text[at] == STRING:  # it has stopped at the name of a long value
             name_end = text_loops.next_value(text, at) - 1
             node, end = _read_long(text, name_end + 1)
             members[text[at:name_end]] = node
             extra_size += node.__sizeof__() - len(node) - _EMPTY_BYTES
             at = end + text.startswith(b",", end)
     length = at - start if members else 0
+    # In memory, each name and value has the header of a `bytes` in place of its delimiter.
     return Object(members, length, length + 2 * len(members) * (_EMPTY_BYTES - 1) + extra_size), at + 1
 
 
 def _read_array(text: bytes, start: int) -> tuple[Array, int]:
+    """Return the array at `start` as a branch, and the position after it."""
     runs: list[Node] = []
     ends: list[int] = []
     if text.startswith(b"[]", start):
         return Array(runs, ends), start + 2
-    end, total = start, 0
+    end = start
+    total = 0
     while not runs or text.startswith(b",", end):
         at = end + 1
         end, count = text_loops.take_run(text, at, PIECE_BYTES)
         run: Node = text[at:end]
-        if not count:
+        if not count:  # the next element is too long to share a run
             run, end = _read_long(text, at)
         total += count or 1
         runs.append(run)
@@ -372,12 +433,14 @@ def _read_array(text: bytes, start: int) -> tuple[Array, int]:
 
 # --- any node ------------------------------------------------------------------------------------------
 
-
-def kind_of(node: Node) -> int:
-    return node[0] if isinstance(node, bytes) else OBJECT if isinstance(node, Object) else ARRAY
+kind_of: Callable[[Node], int] = node_loops.kind_of
+count_of: Callable[[Node], int] = node_loops.count_of
+follow: Callable[[Node, Route], Node | None] = node_loops.follow
+spliced: Callable[[Node, int, int, Sequence[bytes]], Node] = node_loops.spliced
 
 
 def add_text(node: Node, parts: list[bytes]) -> Iterator[None]:
+    """Like `Branch.add_text`, for any node. A text takes one step."""
     if isinstance(node, bytes):
         parts.append(node)
         return iter((None,))
@@ -418,8 +481,10 @@ def children_in_parts(node: Node) -> Iterable[Children]:
     if isinstance(node, Array):
         return node.parts(0, node.count)
     if isinstance(node, Object):
-        names, members = iter(node.members), iter(node.members.values())
-        size, starts = _MEMBERS_PER_PART, range(0, len(node.members), _MEMBERS_PER_PART)
+        names = iter(node.members)
+        members = iter(node.members.values())
+        size = _MEMBERS_PER_PART
+        starts = range(0, len(node.members), _MEMBERS_PER_PART)
         return ((list(islice(names, size)), list(islice(members, size))) for _ in starts)
     texts = text_loops.split(node, 1, len(node) - 1)
     return ((texts[::2], texts[1::2]) if node[0] == OBJECT else (range(len(texts)), texts),)
@@ -440,29 +505,10 @@ def may_have(node: Node, name: bytes) -> bool:
     return not (name and isinstance(node, bytes)) or (len(node) <= PIECE_BYTES and node.find(name) >= 0)
 
 
-def count_of(node: Node) -> int:
-    """The number of elements or members."""
-    if isinstance(node, bytes):
-        return text_loops.count_values(node, 1, len(node) - 1) >> (node[0] == OBJECT)
-    return node.count if isinstance(node, Array) else len(node.members)
-
-
-def spliced(node: Node, start: int, stop: int, elements: Sequence[bytes]) -> Node:
-    """Replace a range of an array's elements. This is a `Change`."""
-    if isinstance(node, bytes):
-        return b"[%b]" % text_loops.spliced(node[1:-1], start, stop, b",".join(elements))
-    assert isinstance(node, Array)
-    if elements and start == node.count:
-        node.extend(elements)
-    elif not node.splice_in_run(start, stop, elements):
-        node.splice(start, stop, elements)
-    return node
-
-
 def with_member(name: bytes, text: bytes, node: Node) -> Node:
     """Add a member that an object lacks. This is a `Change`."""
     if isinstance(node, bytes):
-        return b"".join((node[:-1], b"" if node == b"{}" else b",", name, b":", text, b"}"))
+        return node_loops.with_member(node, name, text)
     as_object(node).add(name, text)
     return node
 
@@ -470,40 +516,13 @@ def with_member(name: bytes, text: bytes, node: Node) -> Node:
 def without_member(name: bytes, node: Node) -> Node:
     """Remove a member that an object has. This is a `Change`."""
     if isinstance(node, bytes):
-        return text_loops.without_member(node, name)
+        return node_loops.without_member(node, name)
     as_object(node).remove(name)
     return node
 
 
-def follow(node: Node, route: Route) -> Node | None:
-    """Return the node at the end of a route."""
-    if type(node) is bytes and len(node) < PIECE_BYTES:
-        return text_loops.part(node, 0, route, 0) if route else node
-    at = skipped = 0
-    for step in route:
-        if isinstance(node, bytes):
-            break
-        if isinstance(node, Object):
-            if not isinstance(step, bytes) or step not in node.members:
-                return None
-            node = node.members[step]
-            if at + 1 == len(route):
-                return node
-        elif (place := node.locate(step)) is None:
-            return None
-        else:
-            runs, run, skipped = place
-            node = runs[run]
-        at += 1
-    if not (route and isinstance(node, bytes)):
-        return node
-    if len(node) >= PIECE_BYTES and node[0] == STRING:  # it shares its run with no other value
-        return node if at == len(route) else None
-    return text_loops.part(node, skipped, route, at)
-
-
 def overwritten(root: Node, route: Route, text: bytes) -> Node | None:
-    """A shortcut for `updated` that replaces an existing value within one piece. Returns None otherwise."""
+    """Replace an existing value within one piece, as a shortcut for `updated`. Return the root, or None."""
     if isinstance(root, bytes):
         whole = text_loops.with_part(root, 0, route, 0, text) if route else text
         return whole if whole is None or len(whole) < PIECE_BYTES else packed(whole)
@@ -528,33 +547,31 @@ def overwritten(root: Node, route: Route, text: bytes) -> Node | None:
 
 
 def updated(node: Node, route: Route, change: Change, at: int = 0) -> Node:
-    """Apply a change at the end of a route that exists. The result is for `packed`."""
+    """Apply a change at the end of `route[at:]`, which must exist. Pass the result to `packed`."""
     if at == len(route):
         return change(node)
     if not isinstance(node, bytes):
         node.update(route[at], lambda child: updated(child, route, change, at + 1))
         return node
-    old = text_loops.part(node, 0, route, at)
-    assert old is not None
-    text = text_loops.with_part(node, 0, route, at, bytes(change(old)))
-    assert text is not None
-    return text
+    return text_loops.with_changed_part(node, route, at, change)
 
 
 def are_equal(
     first: Node, second: Node, spend: Callable[[int, int], object], integers_differ: bool = False
 ) -> bool:
-    """The order of members does not count. With `integers_differ`, 1 is not 1.0."""
+    """Whether two values are equal, with members in any order. With `integers_differ`, 1 is not 1.0."""
     spend(PYTHON_STEP // 2, min(len(first), len(second)))
     if first == second:
         return True
     kind = kind_of(first)
     if kind in NUMBERS and kind_of(second) in NUMBERS:
-        one, other = as_number(bytes(first)), as_number(bytes(second))
+        one = as_number(bytes(first))
+        other = as_number(bytes(second))
         return one == other and not (integers_differ and type(one) is not type(other))
     if kind != kind_of(second) or kind not in (OBJECT, ARRAY):
         return False
-    count, other_count = count_of(first), count_of(second)
+    count = count_of(first)
+    other_count = count_of(second)
     spend(
         PYTHON_STEP + (3 * count if count == other_count else min(count + other_count, PIECE_BYTES) // 2), 0
     )
@@ -568,7 +585,7 @@ def are_equal(
 
 
 def check(node: Node) -> None:
-    """Verify the running counts."""
+    """Assert that the running totals and indexes of each branch agree with its children."""
     if isinstance(node, bytes):
         return
     held = [*node.members, *node.members.values()] if isinstance(node, Object) else node.runs

@@ -16,13 +16,18 @@ from shoal.node.modules.json.nodes import PIECE_BYTES, Array, Node, Route
 from shoal.plugin import Budget, CommandError
 
 _NO_MARKS = bytes(set(range(256)) - set(b'",:[{'))
+"""All bytes but quotes and those that precede a value or a name."""
 _TEXTS_AT_ONCE = 1024
 
 
 def measure(nodes: Iterable[Node], seen: dict[int, Node] | None = None) -> tuple[int, int]:
-    """Return the number of values and names, and their bytes. With `seen`, a long node counts only once."""
+    """Return the number of values and names in some nodes, and the bytes of their text.
+
+    With `seen`, a long node counts only once over several calls. It holds those nodes by their ids.
+    """
     values = size = 0
-    waiting, texts = list(nodes), []
+    waiting = list(nodes)
+    texts = []
     while waiting:
         node = waiting.pop()
         if isinstance(node, bytes) and len(node) < PIECE_BYTES:
@@ -37,6 +42,8 @@ def measure(nodes: Iterable[Node], seen: dict[int, Node] | None = None) -> tuple
                 waiting += node.runs if isinstance(node, Array) else (*node.members, *node.members.values())
     for at in range(0, len(texts), _TEXTS_AT_ONCE):
         text = b",".join(texts[at : at + _TEXTS_AT_ONCE])
+        # Count the commas, colons and opening brackets outside strings. Without the escapes, these are in
+        # every second part between quotes.
         marks = text.replace(b"\\\\", b"").replace(b'\\"', b"").translate(None, _NO_MARKS)
         values += 1 + sum(map(len, marks.replace(b'""', b"").split(b'"')[::2]))
         size += len(text)
@@ -44,9 +51,10 @@ def measure(nodes: Iterable[Node], seen: dict[int, Node] | None = None) -> tuple
 
 
 class PathBudget(Budget):
-    """For documents of `size` bytes. A command that does more with each match has a larger `factor`.
+    """The work and memory that a command's paths may use, on documents of `size` bytes.
 
-    It has no clock, because writes and search's indexes use paths too.
+    A command that does more with each match has a larger `factor`. `extra` adds to the free work. It has no
+    clock, because writes and search's indexes use paths too.
     """
 
     __slots__ = (
@@ -62,20 +70,27 @@ class PathBudget(Budget):
 
     def __init__(self, size: int, factor: int = 1, extra: int = 0, error: str = limits.TOO_MUCH_WORK) -> None:
         Budget.__init__(self, size=limits.memory_for(factor * size), error=error)
-        self._factor, self._steps, self._refusal = factor, 0, error
+        self._factor = factor
+        self._steps = 0
+        """The part of `work` that was not spent on reading bytes."""
+        self._refusal = error
         self._paid_steps = self._paid_work = limits.FREE_WORK + extra
+        """The allowances for `_steps` and `work`. They grow when `check` measures what was searched."""
         self._starts: dict[tuple[int, Route], Node] = {}
-        """It keeps the roots, so that their ids stay unique."""
+        """The places that `reach` has noted. The values keep the roots alive, so their ids stay unique."""
         self._unmeasured: list[Node] = []
+        """The reached nodes that have not added to the allowances yet."""
         self._seen: dict[int, Node] = {}
+        """The long nodes that have been measured, by id."""
 
     def reach(self, root: Node, route: Route, node: Node) -> None:
-        """Note that a path searches or returns the node at a route."""
+        """Note that a path searches or returns the node at a route, which adds to the allowances once."""
         if (start := (id(root), route)) not in self._starts:
             self._starts[start] = root
             self._unmeasured.append(node)
 
     def spend(self, work: int = 1, size: int = 0) -> bool:
+        """Charge steps, and the reading of `size` bytes. Returns False, since a path never pauses."""
         self._steps += work
         self.work += work + size // limits.READ_BYTES_PER_UNIT
         if self.work > self._paid_work or self._steps > self._paid_steps:
@@ -83,6 +98,7 @@ class PathBudget(Budget):
         return False
 
     def check(self) -> None:
+        """Add the newly reached nodes to the allowances, and raise CommandError if one is still exceeded."""
         values, size = measure(self._unmeasured, self._seen)
         self._unmeasured.clear()
         self._paid_steps += self._factor * limits.STEPS_PER_VALUE * values
@@ -92,7 +108,7 @@ class PathBudget(Budget):
 
 
 class ReplayBudget(PathBudget):
-    """A write from the primary or the AOF has no limits, because it was accepted before."""
+    """A budget without limits, for a write from the primary or the AOF, which was accepted before."""
 
     __slots__ = ()
 
@@ -101,6 +117,15 @@ class ReplayBudget(PathBudget):
 
     def hold(self, size: int) -> None:
         pass
+
+
+class NoBudget(ReplayBudget):
+    """A budget that neither limits nor counts, for work that is known to be far below `FREE_WORK`."""
+
+    __slots__ = ()
+
+    def spend(self, work: int = 1, size: int = 0) -> bool:
+        return False
 
 
 def budget_for(size: int, is_replay: bool = False, *, factor: int = 1, extra: int = 0) -> PathBudget:

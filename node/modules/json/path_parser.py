@@ -6,29 +6,28 @@ An error names the farthest position at which something was expected, and all th
 from __future__ import annotations
 
 import re
-from functools import partial
 
 from shoal.node.modules.json import filters
 from shoal.node.modules.json.filters import Term, Test
 from shoal.node.modules.json.limits import MAX_FILTER_DEPTH, MAX_PATH_BYTES
-from shoal.node.modules.json.paths import (
-    Indexes,
-    Names,
-    Path,
-    Selector,
-    select_children,
-    select_descendants,
-    select_slice,
-)
+from shoal.node.modules.json.paths import Descendants, Indexes, Names, Path, Selector, Slice, select_children
 from shoal.node.modules.json.syntax_errors import NOT_UTF8, is_utf8
 from shoal.node.modules.json.text import INT64, encode
 from shoal.plugin import CommandError
 
-MAX_CACHED_BYTES, MAX_CACHED_PATHS = 200, 1000
+MAX_CACHED_BYTES = 200
+MAX_CACHED_PATHS = 1000
+MAX_SIMPLE_BYTES = 200
+"""The filters of a longer path may have so many comparisons that they need a budget."""
 
 _NAME = re.compile(rb"[-\w`~+#%$^/:]+")
-_PLAIN_STEP = re.compile(rb"\.(%b)|\[(0|[1-9]\d{0,17})\]" % _NAME.pattern)
+_UNESCAPED = rb"[ !#-&(-\[\]-~]+"
+"""Printable ASCII without quotes and backslashes."""
+_PLAIN_STEP = re.compile(
+    rb"""\.(%b)|\[("%b"|'%b')\]|\[(0|-?[1-9]\d{0,17})\]""" % (_NAME.pattern, _UNESCAPED, _UNESCAPED)
+)
 _PLAIN_PATH = re.compile(rb"\$(?:%b)*" % _PLAIN_STEP.pattern)
+"""A path of only single names and indexes, which needs no `_Parser`."""
 _QUOTED = re.compile(rb""""(?:[^"\\]|\\["\\])*+"|'(?:[^'\\]|\\['\\])*+'""")
 _ESCAPE = re.compile(rb"\\(.)")
 _INTEGER = re.compile(rb"-?(?:[1-9]\d*|0)")
@@ -36,17 +35,25 @@ _POSITIVE = re.compile(rb"[1-9]\d*")
 _DECIMAL = re.compile(rb"-?(?:[1-9]\d*|0)(?:\.\d+)?")
 _CONSTANT = re.compile(rb"true|false|null")
 _SIGN = re.compile(rb"[<>]=?|[=!]=|=~")
-
-_END, _A_NAME, _NAMES, _STEP, _NUMBER = (
-    "EOI",
-    "<string>",
-    "'<string>[,<string>,...]'",
-    "pos_number",
-    "'<number>'",
+_ONE_COMPARISON = re.compile(
+    rb"""\[\?\((@(?:\.%b)*) ?([<>]=?|[=!]=) ?(?:(%b)|("%b"|'%b'))\)\]"""
+    % (_NAME.pattern, _DECIMAL.pattern, _UNESCAPED, _UNESCAPED)
 )
-_SLICE, _TEST, _ALL, _DESCENT, _A_PATH = "['start:end:steps']", "single_filter", "'*'", "'..'", "root"
+"""A filter such as `[?(@.id == 7)]`. The groups are the path, the operator, and a number or else a string."""
+
+_END = "EOI"
+_A_NAME = "<string>"
+_NAMES = "'<string>[,<string>,...]'"
+_STEP = "pos_number"
+_NUMBER = "'<number>'"
+_SLICE = "['start:end:steps']"
+_TEST = "single_filter"
+_ALL = "'*'"
+_DESCENT = "'..'"
+_A_PATH = "root"
 _TERMS = ("decimal", "from_current", "from_root", "boolean_true", "boolean_false", "null")
-_SIGNS, _AND_OR = ("ge", "gt", "le", "lt", "eq", "ne", "re"), ("and", "or")
+_SIGNS = ("ge", "gt", "le", "lt", "eq", "ne", "re")
+_AND_OR = ("and", "or")
 _LISTED = (
     _END, _A_NAME, _NAMES, _STEP, _NUMBER, _SLICE, *_TERMS[:3], *_SIGNS, *_TERMS[3:], _TEST, *_AND_OR, _ALL,
     _DESCENT, _A_PATH,
@@ -55,7 +62,7 @@ _LISTED = (
 
 
 class _Paths(dict[bytes, Path]):
-    """The short paths that were used lately."""
+    """A cache of parsed paths by their text. It keeps only short ones, and is emptied when it is full."""
 
     def __missing__(self, written: bytes) -> Path:
         path = _parse(written)
@@ -67,10 +74,11 @@ class _Paths(dict[bytes, Path]):
 
 
 path_of = _Paths().__getitem__
-"""Returns a path. One with a syntax error raises that when it is used."""
+"""Returns the parsed path for a text. A syntax error is kept in `Path.error`, and raised when it is used."""
 
 
 def _parse(written: bytes) -> Path:
+    """Parse a path as the client wrote it. Raises CommandError if it exceeds a limit or is not UTF-8."""
     if len(written) > MAX_PATH_BYTES:
         raise CommandError("ERR the path is longer than 64 KB")
     if not is_utf8(written):
@@ -80,10 +88,9 @@ def _parse(written: bytes) -> Path:
     else:
         text = b"$" if written == b"." else (b"$" if written.startswith(b".") else b"$.") + written
     if _PLAIN_PATH.fullmatch(text):  # such a path often has an id, and so is new each time
-        steps = _PLAIN_STEP.findall(text)
-        return Path(
-            written, text, [Names([b'"%b"' % name]) if name else Indexes([int(at)]) for name, at in steps]
-        )
+        return Path(written, text, _plain_selectors(text))
+    if (selectors := _selectors_with_comparison(text)) is not None:
+        return Path(written, text, selectors)
     parser = _Parser(text)
     try:
         return Path(written, text, parser.whole_path())
@@ -91,17 +98,68 @@ def _parse(written: bytes) -> Path:
         return Path(written, text, [], parser.error())
 
 
+def _plain_selectors(text: bytes) -> list[Selector]:
+    """Return the selectors of a path that matches `_PLAIN_PATH`, or would with `$` in place of its `@`."""
+    selectors: list[Selector] = []
+    for name, quoted, index in _PLAIN_STEP.findall(text):
+        if index:
+            selectors.append(Indexes([int(index)]))
+        else:
+            selectors.append(Names([b'"%b"' % (name or quoted[1:-1])]))
+    return selectors
+
+
+def _selectors_with_comparison(text: bytes) -> list[Selector] | None:
+    """Parse a short path that matches `_PLAIN_PATH` but for one `_ONE_COMPARISON`. Return None for others.
+
+    This avoids `_Parser`. Like a plain path, such a path often has an id, and so misses the cache.
+    """
+    found = _ONE_COMPARISON.search(text) if len(text) <= MAX_SIMPLE_BYTES else None
+    if found is None:
+        return None
+    before = text[: found.start()]
+    after = b"$" + text[found.end() :]
+    if not (_PLAIN_PATH.fullmatch(before) and _PLAIN_PATH.fullmatch(after)):
+        return None
+    place, sign, number, quoted = found.groups()
+    literal = _number_term(number) if number else Term(b'"%b"' % quoted[1:-1])
+    test = filters.Comparison(Term(place, _plain_selectors(place)), sign, literal)
+    return [*_plain_selectors(before), filters.filter_for(test, is_simple=True), *_plain_selectors(after)]
+
+
+def _number_term(number: bytes) -> Term:
+    """Return the literal for a number in a filter: an integer if it is one of 64 bits, or else a double."""
+    is_integer = b"." not in number and len(number) <= 20 and int(number) in INT64
+    return Term(encode(int(number) if is_integer else float(number)))
+
+
 class _MismatchError(Exception):
-    pass
+    """The text does not continue as the grammar requires. The parser has noted what it expected."""
 
 
 class _Parser:
+    """A recursive-descent parser for a path that begins with `$`.
+
+    A method consumes what it is named after. `what` has the labels by which an error names that, if it is
+    missing.
+    """
+
     def __init__(self, text: bytes) -> None:
-        self.text, self.at, self.depth = text, 1, 0
-        self.farthest, self.expected = 0, set[str]()
+        self.text = text
+        self.at = 1
+        """The next position to read. It begins after the `$`."""
+        self.depth = 0
+        """How many filters and parentheses are open."""
+        self.farthest = 0
+        self.expected = set[str]()
+        """The labels of all that was missing at `farthest`."""
+        self.has_simple_filters = len(text) <= MAX_SIMPLE_BYTES
+        """Whether all filters so far are simple. See `filters.filter_for`."""
 
     def error(self) -> bytes:
-        before, after = self.text[: self.farthest], self.text[self.farthest :]
+        """Return Redis's message for the syntax error at the farthest position."""
+        before = self.text[: self.farthest]
+        after = self.text[self.farthest :]
         place = before + b" ---->>>> " + after if after else before + b" <<<<----"
         expected = ", ".join(sorted(self.expected, key=_LISTED.index)).encode()
         form = b'Error occurred on position %d, "%b", expected one of the following: %b.'
@@ -110,18 +168,21 @@ class _Parser:
     # --- tokens ------------------------------------------------------------------------------------
 
     def position(self) -> int:
-        """Skip spaces."""
+        """Skip spaces, and return the position of the next token."""
         while self.text.startswith(b" ", self.at):
             self.at += 1
         return self.at
 
     def expect(self, at: int, *what: str) -> None:
+        """Note for the error message that `what` was missing at a position, unless a farther one is known."""
         if at > self.farthest and what:
-            self.farthest, self.expected = at, set()
+            self.farthest = at
+            self.expected = set()
         if at == self.farthest:
             self.expected.update(what)
 
     def take(self, token: bytes, *what: str) -> bool:
+        """Consume a token if it comes next, and return whether it did."""
         if self.text.startswith(token, self.position()):
             self.at += len(token)
             return True
@@ -129,6 +190,7 @@ class _Parser:
         return False
 
     def match(self, pattern: re.Pattern[bytes], *what: str) -> bytes | None:
+        """Consume and return the next token if it matches a pattern. Otherwise return None."""
         if found := pattern.match(self.text, self.position()):
             self.at = found.end()
             return found[0]
@@ -140,13 +202,14 @@ class _Parser:
         return None if digits is None else int(digits[:19])  # any longer index is as far outside
 
     def string(self) -> bytes | None:
-        """Return a quoted string in its canonical form."""
+        """Consume a quoted string and return it as canonical JSON, or return None if none comes next."""
         quoted = self.match(_QUOTED)
         return None if quoted is None else encode(_ESCAPE.sub(rb"\1", quoted[1:-1]).decode())
 
     # --- segments ----------------------------------------------------------------------------------
 
     def whole_path(self) -> list[Selector]:
+        """Parse all segments. Raises _MismatchError if any text is left."""
         selectors = self.segments([])
         if self.position() < len(self.text):
             self.expect(self.at, _END)
@@ -154,7 +217,7 @@ class _Parser:
         return selectors
 
     def segments(self, selectors: list[Selector]) -> list[Selector]:
-        """Add as many as are valid. The caller then fails at what is left."""
+        """Add the selectors of as many segments as are valid. The caller then fails at what is left."""
         while True:
             start = self.position()
             try:
@@ -164,10 +227,11 @@ class _Parser:
                 return selectors
 
     def segment(self, what: str) -> list[Selector]:
+        """Parse a segment that begins with `..`, `.` or `[`. One with `..` gives two selectors."""
         if self.take(b"..", what):
             selector = self.after_dot()
             names = selector.steps if isinstance(selector, Names) else []
-            return [partial(select_descendants, names[0] if len(names) == 1 else b""), selector]
+            return [Descendants(names[0] if len(names) == 1 else b""), selector]
         if self.take(b"."):
             return [self.after_dot()]
         if not self.take(b"["):
@@ -175,11 +239,13 @@ class _Parser:
         return [self.brackets()]
 
     def bare_segment(self, *what: str) -> Selector | None:
+        """Parse an unquoted name or `*`, or return None. `what` has the label of each, or is empty."""
         if name := self.match(_NAME, *what[:1]):
             return Names([b'"%b"' % name])
         return select_children if self.take(b"*", *what[1:]) else None
 
     def after_dot(self) -> Selector:
+        """Parse what follows `.` or `..`: a name, `*` or brackets."""
         if selector := self.bare_segment(_A_NAME, _ALL):
             return selector
         if not self.take(b"["):
@@ -187,8 +253,9 @@ class _Parser:
         return self.brackets()
 
     def brackets(self) -> Selector:
-        """What follows `[`."""
-        start, selector = self.position(), self.numbers()
+        """Parse what follows `[`, up to its `]`: indexes, a slice, quoted names, `*` or a filter."""
+        start = self.position()
+        selector = self.numbers()
         if selector is None:
             if (name := self.string()) is not None:
                 selector = self.names(name)
@@ -199,12 +266,14 @@ class _Parser:
                 self.expect(start, _NAMES, _ALL)
                 if not self.take(b"?"):
                     raise _MismatchError
-                selector = partial(filters.select_passing, self.expression())
+                test = self.expression()
+                selector = filters.filter_for(test, is_simple=self.has_simple_filters)
         if not self.take(b"]"):
             raise _MismatchError
         return selector
 
     def names(self, first: bytes) -> Selector:
+        """Parse the rest of a list of quoted names, after its `first`."""
         names = [first]
         while self.take(b","):
             if (name := self.string()) is None:
@@ -213,12 +282,13 @@ class _Parser:
         return Names(names)
 
     def numbers(self) -> Selector | None:
-        """A slice or indexes."""
-        start, first = self.position(), self.integer()
+        """Parse a slice or a list of indexes, or return None if neither comes next."""
+        start = self.position()
+        first = self.integer()
         if self.take(b":"):
             stop = self.integer()
             step = self.integer(_POSITIVE, _STEP) if self.take(b":") else None
-            return partial(select_slice, slice(first, stop, step))
+            return Slice(slice(first, stop, step))
         self.expect(start, _SLICE)
         if first is None:
             return None
@@ -232,6 +302,7 @@ class _Parser:
     # --- filters -----------------------------------------------------------------------------------
 
     def expression(self) -> Test:
+        """Parse tests that are joined by `&&` and `||`. `&&` binds more tightly."""
         self.depth += 1
         if self.depth > MAX_FILTER_DEPTH:
             raise CommandError(f"ERR the path has more than {MAX_FILTER_DEPTH} nested filters")
@@ -246,6 +317,7 @@ class _Parser:
                 return filters.any_of_all(alternatives)
 
     def test(self) -> Test:
+        """Parse an expression in parentheses, a comparison, or a lone term, which tests for existence."""
         if self.take(b"("):
             inner = self.expression()
             if not self.take(b")"):
@@ -253,21 +325,25 @@ class _Parser:
             return inner
         left = self.term(_TEST)
         sign = self.match(_SIGN, *_SIGNS)
+        self.has_simple_filters &= sign != b"=~"
         return filters.Comparison(left, sign, self.term(*_TERMS)) if sign else filters.exists(left)
 
     def term(self, *what: str) -> Term:
+        """Parse an operand: a path from `@` or `$`, a number, a string, `true`, `false` or `null`."""
         start = self.position()
         if self.take(b"@") or self.take(b"$"):
             selectors = self.inner_path()
-            return Term(self.text[start : self.at].rstrip(), selectors)
+            term = Term(self.text[start : self.at].rstrip(), selectors)
+            self.has_simple_filters &= term.is_local
+            return term
         if number := self.match(_DECIMAL):
-            is_integer = b"." not in number and len(number) <= 20 and int(number) in INT64
-            return Term(encode(int(number) if is_integer else float(number)))
+            return _number_term(number)
         text = self.string() or self.match(_CONSTANT, *what)
         if text is None:
             raise _MismatchError
         return Term(text)
 
     def inner_path(self) -> list[Selector]:
+        """Parse the segments after a term's `@` or `$`. The first may lack its dot."""
         first = self.bare_segment()
         return self.segments([first] if first else [])

@@ -2,6 +2,12 @@
 
 Values pass from one segment to the next in batches. So Python runs once for many of them, and only the
 final matches are held. Only a write needs to know where they are.
+
+Setting up batches and their budget costs more than searching one piece of a document. So a *simple* path,
+which cannot match a value twice, is evaluated directly if it needs no more than that (`Path.select_simple`).
+
+A *route* is the names and indexes that lead from the root to a value. `search.spend(steps, bytes)` charges
+work to the command's budget, and raises once that is used up.
 """
 
 from __future__ import annotations
@@ -30,7 +36,7 @@ from shoal.node.modules.json.nodes import (
     may_have,
 )
 from shoal.node.modules.json.path_budget import PathBudget, budget_for
-from shoal.node.modules.json.text import decode, text_loops
+from shoal.node.modules.json.text import decode, encode, node_loops, text_loops
 from shoal.plugin import CommandError
 
 BATCH_VALUES = 1024
@@ -41,12 +47,16 @@ Match: TypeAlias = tuple[Route, Node]
 
 
 class Batch:
+    """Some values, with the route of each. `routes` is None if the search does not need them."""
+
     __slots__ = ("nodes", "routes")
 
     def __init__(self, nodes: list[Node], routes: list[Route] | None) -> None:
-        self.nodes, self.routes = nodes, routes
+        self.nodes = nodes
+        self.routes = routes
 
     def only(self, is_kept: Sequence[bool]) -> Batch:
+        """Return a batch of the values whose flag is true."""
         routes = None if self.routes is None else list(compress(self.routes, is_kept))
         return Batch(list(compress(self.nodes, is_kept)), routes)
 
@@ -56,9 +66,11 @@ class Batch:
             self.routes.append(route)
 
     def emptied(self) -> Batch:
+        """Return a new, empty batch that tracks routes if this one does."""
         return Batch([], None if self.routes is None else [])
 
     def matches(self) -> Iterator[Match]:
+        """Return the pairs of route and value. If routes are not tracked, each is empty."""
         return zip(self.routes or repeat(()), self.nodes, strict=False)
 
 
@@ -72,29 +84,37 @@ class Search:
     __slots__ = ("from_root", "is_replay", "last_pattern", "reach", "root", "spend")
 
     def __init__(self, root: Node, budget: PathBudget, is_replay: bool = False) -> None:
-        self.root, self.spend, self.is_replay = root, budget.spend, is_replay
+        self.root = root
+        self.spend = budget.spend
+        self.is_replay = is_replay
         self.reach = budget.reach
         self.from_root: dict[object, Node | None] = {}
         """The results of the filters' paths that begin with `$`."""
         self.last_pattern: Node = b""
+        """The latest pattern of `=~`, whose compilation has been paid for."""
 
     def enter(self, route: Route) -> Node | None:
-        """Return the node at which a path begins to search."""
+        """Return the node at which a path begins to search, and add it to the budget's allowance."""
         if (node := follow(self.root, route)) is not None:
             self.reach(self.root, route, node)
         return node
 
     def scan(self, nodes: Sequence[Node | None]) -> None:
         """Pay for one pass over the text of some values."""
-        self.spend(PYTHON_STEP + len(nodes), text_loops.short_bytes(nodes, SCANNED_BYTES))
+        self.spend(PYTHON_STEP + len(nodes), node_loops.short_bytes(nodes, SCANNED_BYTES))
 
     def batches(self, selectors: Sequence[Selector], start: Batch) -> Iterator[Batch]:
+        """Apply the selectors in turn to `start`, and yield the batches that the last one selects.
+
+        It goes depth first, so it holds one batch for each selector. `waiting[n]` yields the batches to which
+        the first n selectors have been applied.
+        """
         waiting = [iter((start,))]
         while waiting:
             if (batch := next(waiting[-1], None)) is None:
                 waiting.pop()
                 continue
-            self.spend(5 * PYTHON_STEP + len(batch.nodes), text_loops.short_bytes(batch.nodes, SCANNED_BYTES))
+            self.spend(5 * PYTHON_STEP + len(batch.nodes), node_loops.short_bytes(batch.nodes, SCANNED_BYTES))
             if batch.routes:
                 self.spend(3 * len(batch.routes), 20 * sum(map(len, batch.routes)))
             if len(waiting) > len(selectors):
@@ -106,7 +126,10 @@ class Search:
 def _gathered(
     batch: Batch, search: Search, select: Callable[[Node], Iterable[Children]], keeps_scalars: bool = False
 ) -> Iterator[Batch]:
-    """Yield the children that a function selects from each object and array."""
+    """Yield in batches the children that `select` picks from each object and array.
+
+    Other values are dropped, or with `keeps_scalars` passed on themselves.
+    """
     found = batch.emptied()
     for route, node in batch.matches():
         if type(node) is bytes and node[0] not in (OBJECT, ARRAY):
@@ -125,7 +148,8 @@ def _gathered(
 
 
 def _followed(batch: Batch, step: bytes | int) -> Batch:
-    children = text_loops.follow_each(batch.nodes, (step,), follow)
+    """Return the child with this name or index of each value that has one."""
+    children = node_loops.follow_each(batch.nodes, (step,))
     nodes = list(filter(None, children))
     if batch.routes is None:
         return Batch(nodes, None)
@@ -133,6 +157,7 @@ def _followed(batch: Batch, step: bytes | int) -> Batch:
 
 
 def _listed(node: Node, steps: Iterable[bytes | int], search: Search) -> Iterator[Children]:
+    """Yield the children of one value that have these names or indexes, in the order of the list."""
     for step in steps:
         search.spend(PYTHON_STEP, len(node) if type(node) is bytes else 0)
         if (child := follow(node, (step,))) is not None:
@@ -140,7 +165,7 @@ def _listed(node: Node, steps: Iterable[bytes | int], search: Search) -> Iterato
 
 
 class Names:
-    """`.a` or `["a","b"]`."""
+    """The selector `.a` or `["a","b"]`. `steps` are the quoted names."""
 
     def __init__(self, names: list[bytes]) -> None:
         self.steps = names
@@ -152,7 +177,7 @@ class Names:
 
 
 class Indexes:
-    """`[0]` or `[1,-1]`. An index before the first element selects that one."""
+    """The selector `[0]` or `[1,-1]`. An index before the first element selects that one."""
 
     def __init__(self, indexes: list[int]) -> None:
         self.steps = indexes
@@ -170,28 +195,49 @@ class Indexes:
         return _gathered(batch, search, select)
 
 
-def select_slice(part: slice, batch: Batch, search: Search) -> Iterator[Batch]:
-    """`[start:stop:step]`."""
+class Slice:
+    """The selector `[start:stop:step]`."""
 
-    def select(node: Node) -> Iterator[Children]:
+    def __init__(self, part: slice) -> None:
+        self.part = part
+
+    def __call__(self, batch: Batch, search: Search) -> Iterator[Batch]:
+        return _gathered(batch, search, lambda node: self._select(node, search))
+
+    def _select(self, node: Node, search: Search) -> Iterator[Children]:
+        """Yield the elements of an array that are in the slice, with their indexes, a run at a time."""
         if kind_of(node) != ARRAY:
             return
         if isinstance(node, bytes):
             elements = text_loops.split(node, 1, len(node) - 1)
             search.spend(len(elements) // 2)
-            yield range(len(elements))[part], elements[part]
+            yield range(len(elements))[self.part], elements[self.part]
             return
-        start, stop, step = part.indices(as_array(node).count)
+        start, stop, step = self.part.indices(as_array(node).count)
         for indexes, run in as_array(node).parts(start, stop):
             search.spend(2 * PYTHON_STEP + len(run) // 2)
+            # The stride counts from the start of the slice, not from that of this run.
             skipped = (start - indexes.start) % step
             yield indexes[skipped::step], run[skipped::step]
 
-    return _gathered(batch, search, select)
+
+class Filter:
+    """The selector `[?(...)]`. `filters.py` makes the two functions that evaluate it."""
+
+    def __init__(self, select: Selector, simple_step: Callable[[list[Node]], list[bool]] | None) -> None:
+        self._select = select
+        self.simple_step = simple_step
+        """Says for each text whether it passes, for `node_loops.select`. None if the test needs a budget."""
+
+    def __call__(self, batch: Batch, search: Search) -> Iterator[Batch]:
+        return self._select(batch, search)
 
 
 def select_children(batch: Batch, search: Search, keeps_scalars: bool = False) -> Iterator[Batch]:
-    """`*`."""
+    """Apply the selector `*`: yield the members of each object and the elements of each array.
+
+    With `keeps_scalars`, any other value is yielded itself. Reads need no routes, and so have fast paths.
+    """
     if batch.routes is None and len(batch.nodes) == 1 and kind_of(batch.nodes[0]) == ARRAY:
         array = batch.nodes[0]  # the usual case
         if isinstance(array, bytes):
@@ -204,12 +250,12 @@ def select_children(batch: Batch, search: Search, keeps_scalars: bool = False) -
 
 
 def _children(nodes: list[Node], search: Search) -> Iterator[Batch]:
-    """Yield the children of all nodes for a read. One loop takes many texts."""
+    """Yield the children of all nodes, without routes. One compiled loop takes many texts at once."""
     at = 0
     while at < len(nodes):
         if isinstance(nodes[at], bytes):
             found: list[Node] = []
-            at, containers = text_loops.add_children(nodes, at, found, BATCH_VALUES)
+            at, containers = node_loops.add_children(nodes, at, found, BATCH_VALUES)
             search.spend(PYTHON_STEP * containers)
             yield Batch(found, None)
         else:  # small batches between branches would cost more than the loop saves
@@ -218,6 +264,7 @@ def _children(nodes: list[Node], search: Search) -> Iterator[Batch]:
 
 
 def _elements(array: Node) -> Iterator[Batch]:
+    """Yield the elements of an array in batches, without routes."""
     found: list[Node] = []
     for part in elements_in_parts(array):
         found += part
@@ -227,15 +274,33 @@ def _elements(array: Node) -> Iterator[Batch]:
     yield Batch(found, None)
 
 
-def select_descendants(hint: bytes, batch: Batch, search: Search) -> Iterator[Batch]:
-    """`..`: each value and all within it, parents first. Text without the `hint` cannot match later."""
+class Descendants:
+    """The selector `..`: each value and all within it, parents first.
+
+    `hint` is the quoted name that the next selector asks for, or empty. Text without it cannot match then,
+    and is skipped.
+    """
+
+    def __init__(self, hint: bytes) -> None:
+        self.hint = hint
+
+    def __call__(self, batch: Batch, search: Search) -> Iterator[Batch]:
+        return _descendants(self.hint, batch, search)
+
+
+def _descendants(hint: bytes, batch: Batch, search: Search) -> Iterator[Batch]:
+    """Yield the values of a batch and all within them, parents first, skipping text without the `hint`.
+
+    `waiting` is a stack with an iterator for each open branch. A text is searched in one call.
+    """
     if hint and len(batch.nodes) > 1:
-        batch = batch.only(text_loops.may_have_name(batch.nodes, hint, SCANNED_BYTES))
-    found, waiting = batch.emptied(), [batch.matches()]
+        batch = batch.only(node_loops.may_have_name(batch.nodes, hint, SCANNED_BYTES))
+    found = batch.emptied()
+    waiting = [batch.matches()]
     while waiting:
         for route, node in waiting[-1]:
             if isinstance(node, bytes):
-                text_loops.descend(node, hint, route, found.nodes, found.routes)
+                node_loops.descend(node, hint, route, found.nodes, found.routes)
             else:
                 found.add(route, node)
                 waiting.append(_children_with(hint, None if found.routes is None else route, node, search))
@@ -249,9 +314,10 @@ def select_descendants(hint: bytes, batch: Batch, search: Search) -> Iterator[Ba
 
 
 def _children_with(hint: bytes, route: Route | None, branch: Node, search: Search) -> Iterator[Match]:
+    """Yield the children of a branch that may contain the name `hint`, with routes if it has a `route`."""
     search.spend(4 * PYTHON_STEP)
     if isinstance(branch, Array):
-        search.spend(4 * len(branch.runs), text_loops.short_bytes(branch.runs, SCANNED_BYTES))
+        search.spend(4 * len(branch.runs), node_loops.short_bytes(branch.runs, SCANNED_BYTES))
         if hint and route is None:  # a name follows, which no array has. So a run may pass as an array.
             yield from (((), b"[%b]" % run if type(run) is bytes else run) for run in branch.runs_with(hint))
             return
@@ -272,7 +338,7 @@ def route_of(selectors: Sequence[Selector]) -> Route | None:
 
 
 def fixed_steps(selectors: Sequence[Selector]) -> Route:
-    """The route of the leading segments that have one."""
+    """Return the route of the leading segments that are one name, or one index that is not negative."""
     steps = []
     for step in map(_single_step, selectors):
         if step is None or (isinstance(step, int) and step < 0):
@@ -282,21 +348,62 @@ def fixed_steps(selectors: Sequence[Selector]) -> Route:
 
 
 def _single_step(selector: Selector) -> Step | None:
+    """Return a selector's name or index, if it has exactly one."""
     return selector.steps[0] if isinstance(selector, (Names, Indexes)) and len(selector.steps) == 1 else None
 
 
+def _simple_steps(selectors: Sequence[Selector]) -> tuple[object, ...] | None:
+    """Return the steps for `node_loops.select`, or None if the path is not simple.
+
+    A simple path has no list of names or indexes, and at most one `..`. A filter must have a `simple_step`,
+    and may follow only names and indexes, so that it runs once.
+    """
+    steps: list[object] = []
+    has_one_match = True  # whether the selectors so far match at most one value
+    for selector in selectors:
+        if (step := _single_step(selector)) is not None:
+            steps.append(step)
+            continue
+        if isinstance(selector, Filter) and selector.simple_step is not None and has_one_match:
+            steps.append(selector.simple_step)
+        elif isinstance(selector, Slice):
+            steps.append(selector.part)
+        elif selector is select_children:
+            steps.append(node_loops.CHILDREN)
+        elif isinstance(selector, Descendants) and node_loops.DESCENDANTS not in steps:
+            steps.append(node_loops.DESCENDANTS)
+        else:
+            return None
+        has_one_match = False
+    return tuple(steps)
+
+
 def _pay_for_reply(budget: PathBudget, values: int, size: int) -> None:
+    """Charge the work and memory of putting this many values, of `size` bytes in all, in a reply."""
     budget.spend(0, limits.PRINTING * size)
     budget.hold(size + limits.BYTES_PER_VALUE * values)
 
 
 class Path:
-    """A path in either language. A legacy path stands for one value, and one with `$` for a list."""
+    """A parsed path. A JSONPath begins with `$` and stands for a list, and a legacy path for one value."""
 
-    __slots__ = ("_start", "error", "is_legacy", "is_static", "route", "selectors", "text", "written")
+    __slots__ = (
+        "_start",
+        "_steps",
+        "error",
+        "is_legacy",
+        "is_static",
+        "quoted",
+        "route",
+        "selectors",
+        "text",
+        "written",
+    )
 
     def __init__(self, written: bytes, text: bytes, selectors: list[Selector], error: bytes = b"") -> None:
         self.written = written
+        self.quoted = encode(written.decode())
+        """What was written, as the name of a member in a reply."""
         self.text = text
         """The path in the language with `$`."""
         self.selectors = selectors
@@ -304,9 +411,13 @@ class Path:
         """Why the path is invalid. Commands report that only once they have found their key."""
         self.is_legacy = written != text
         self._start = fixed_steps(selectors)
+        """The route of the leading segments that do not depend on the document. A search begins there."""
         self.route = self._start if len(self._start) == len(selectors) and not error else None
+        """The route of the only possible match, or None if that depends on the document."""
         self.is_static = self.route is not None or (None not in map(_single_step, selectors) and not error)
         """Whether it has at most one match."""
+        self._steps = None if error else self.route or _simple_steps(selectors)
+        """The steps for `select_simple`, or None if the path is not simple."""
 
     def select(self, root: Node, budget: PathBudget | None = None) -> list[Node]:
         """Return the matches for a read. A command with several paths or keys passes one budget for all."""
@@ -317,7 +428,10 @@ class Path:
                 budget.reach(root, self.route, node)
                 _pay_for_reply(budget, 1, len(node))
             return [node]
-        budget, nodes = budget or budget_for(len(root)), []
+        if budget is None and (matches := self.select_simple(root)) is not None:
+            return matches
+        budget = budget or budget_for(len(root))
+        nodes = []
         for batch in self._batches(Search(root, budget), has_routes=False):
             _pay_for_reply(budget, len(batch.nodes), sum(map(len, batch.nodes)))
             nodes += batch.nodes
@@ -328,18 +442,52 @@ class Path:
         if self.route is not None:
             node = follow(root, self.route)
             return [] if node is None else [(self.route, node)]
+        if budget is None and (found := self.select_simple(root, route=())) is not None:
+            return found
         budget = budget or budget_for(len(root), is_replay)
         matches: list[Match] = []
         for batch in self._batches(Search(root, budget, is_replay), has_routes=True):
-            texts = text_loops.text_bytes(batch.nodes)
+            texts = node_loops.text_bytes(batch.nodes)
             steps = sum(map(len, batch.routes or ()))
             budget.hold(texts + 8 * steps + limits.BYTES_PER_MATCH * len(batch.nodes))
             matches += batch.matches()
-        if len(matches) > 1:
+        if len(matches) > 1:  # charge for each match whose route occurs again
             budget.spend(limits.REPEATED_WRITE * (len(matches) - len(dict(matches))))
         return matches
 
+    def select_simple(self, root: Node, route: Route | None = None) -> list[Any] | None:
+        """Return the matches of a simple path, or None if it is not simple or must search several pieces.
+
+        It needs no budget, since its work is far below `FREE_WORK`. With a `route`, it returns `Match` pairs.
+        """
+        steps = self._steps
+        if steps is None:
+            return None
+        if type(root) is bytes and len(root) < PIECE_BYTES:  # the whole document is one piece
+            return node_loops.select(root, steps, 0, route)
+        node = root
+        done = 0
+        # Descend through the branches by names and indexes. The other steps must lie within one text.
+        while not isinstance(node, bytes) and done < len(steps):
+            step = steps[done]
+            if not isinstance(step, (bytes, int)):
+                return None
+            if isinstance(step, int) and step < 0 and isinstance(node, Array):
+                step = max(step + node.count, 0)
+            if (child := follow(node, (step,))) is None:
+                return []
+            node = child
+            done += 1
+            if route is not None:
+                route += (step,)
+        if isinstance(node, bytes) and done < len(steps):
+            if len(node) >= PIECE_BYTES:  # a filter would read this long string
+                return None
+            return node_loops.select(node, steps, done, route)
+        return [node if route is None else (route, node)]
+
     def _batches(self, search: Search, *, has_routes: bool) -> Iterable[Batch]:
+        """Evaluate the path, and return its matches in batches. Raises its syntax error, if it has one."""
         if self.error:
             raise CommandError(self.error)
         start = self._start

@@ -1,4 +1,9 @@
-"""The commands that change numbers, strings and booleans."""
+"""The commands that change numbers, strings and booleans.
+
+`written` is a path as the client wrote it. A JSONPath, which begins with `$`, gets a result for each match,
+with a null for a value of another type. A legacy path changes all its matches too, but gets only the last
+result. A match is a pair of a route (the names and indexes that lead to a value) and that value.
+"""
 
 from __future__ import annotations
 
@@ -25,6 +30,7 @@ from shoal.plugin import Call, CommandError, Reply
 
 NOT_A_NUMBER = "ERR result is not a number"
 OVERFLOW = "ERR numeric overflow"
+_TOGGLED = {b"true": b"false", b"false": b"true"}
 
 Operation = Callable[[Any, Any], Any]
 
@@ -32,7 +38,10 @@ Operation = Callable[[Any, Any], Any]
 def _rewrite(
     document: Document, matches: Sequence[Match], kinds: Container[int], rewritten: Callable[[bytes], bytes]
 ) -> list[bytes | None]:
-    """Return the new text of each match of these kinds. If `rewritten` fails for one, none is changed."""
+    """Replace each match of these kinds with `rewritten(text)`. Return the new texts, and None for others.
+
+    A value that is matched twice is rewritten twice. If `rewritten` fails for one, none is changed.
+    """
     texts: dict[Route, bytes] = {}
     results: list[bytes | None] = []
     for route, node in matches:
@@ -45,7 +54,7 @@ def _rewrite(
 
 
 def _last(results: Sequence[bytes | None]) -> bytes:
-    """What a legacy path reports."""
+    """Return the last result that is not None, which is what a legacy path reports."""
     return next(filter(None, reversed(results)))
 
 
@@ -62,6 +71,7 @@ def json_numpowby(call: Call, key: bytes, written: bytes, number: bytes, *ignore
 
 
 def _power(base: float, exponent: float) -> float:
+    """Raise a number to a power. The result is an integer if both are, and the exponent is not negative."""
     if type(base) is int and type(exponent) is int and exponent >= 0:
         if abs(base) > 1 and exponent >= 64:  # only its last 64 bits matter, and that it overflows
             return pow(base, exponent, 1 << 64) + (1 << 64)
@@ -72,8 +82,14 @@ def _power(base: float, exponent: float) -> float:
 def _calculate(
     call: Call, key: bytes, written: bytes, text: bytes, operation: Operation, event: str
 ) -> Reply:
-    path, document = path_of(written), existing(for_change(call, key))
+    """Replace each matching number with `operation(number, operand)`, and reply with the results.
+
+    `text` is the operand. RESP3 gets a list of numbers, and RESP2 gets JSON text.
+    """
+    path = path_of(written)
+    document = existing(for_change(call, key))
     route = path.route
+    # The fast path, for a path that leads straight to one number.
     if route is not None and type(old := follow(document.node, route)) is bytes and old[0] in NUMBERS:
         document.replace(route, new := _result(call, operation, old, _operand(call, text)))
         call.db.changed(key, event)
@@ -87,12 +103,13 @@ def _calculate(
     if call.protocol == 3:
         return [result and as_number(result) for result in results]
     if path.is_legacy:
-        targets_of(matches, NUMBERS, path, b"does not contains a number")
+        targets_of(matches, NUMBERS, path, b"does not contains a number")  # raises if there is none
         return _last(results)
     return b"[%b]" % b",".join([result or b"null" for result in results])
 
 
 def _operand(call: Call, text: bytes) -> float:
+    """Parse the numeric argument of a command, which is JSON."""
     if text.isdigit() and len(text) < 19 and text >= b"1":  # most are integers, with no zero in front
         return int(text)
     if (text := value_of(call, text, "ERR "))[0] not in NUMBERS:
@@ -101,6 +118,11 @@ def _operand(call: Call, text: bytes) -> float:
 
 
 def _result(call: Call, operation: Operation, old: bytes, operand: float) -> bytes:
+    """Apply an operation to the number `old`, and return the result as text.
+
+    Raises CommandError if it is not finite, or is an integer beyond 64 bits. In a replayed write, such an
+    integer wraps around instead.
+    """
     try:
         result = operation(as_number(old), operand)
     except (OverflowError, ValueError):
@@ -116,18 +138,30 @@ def _result(call: Call, operation: Operation, old: bytes, operand: float) -> byt
 
 
 def json_toggle(call: Call, key: bytes, written: bytes, *ignored: bytes) -> Reply:
-    path, document = path_of(written), existing(for_change(call, key))
+    path = path_of(written)
+    document = existing(for_change(call, key))
+    route = path.route
+    # The fast path, for a path that leads straight to one boolean.
+    if route is not None and type(old := follow(document.node, route)) is bytes and old[0] in BOOLEANS:
+        document.replace(route, new := _TOGGLED[old])
+        call.db.changed(key, "json.toggle")
+        return new if path.is_legacy else [int(new == b"true")]
     matches = path.find(document.node, call.is_replaying)
     targets = targets_of(matches, BOOLEANS, path, b"not a bool")
-    results = _rewrite(document, matches, BOOLEANS, lambda old: b"true" if old == b"false" else b"false")
+    results = _rewrite(document, matches, BOOLEANS, _TOGGLED.__getitem__)
     if targets:
         call.db.changed(key, "json.toggle")
     return _last(results) if path.is_legacy else [result and int(result == b"true") for result in results]
 
 
 def json_strappend(call: Call, key: bytes, *arguments: bytes) -> Reply:
+    """JSON.STRAPPEND key [path] string: append to each matching string, and reply with the new lengths.
+
+    A string that the path matches several times gets the suffix that many times.
+    """
     written, text = arguments[:2] if len(arguments) > 1 else (b".", arguments[0])
-    path, document = path_of(written), existing(for_change(call, key))
+    path = path_of(written)
+    document = existing(for_change(call, key))
     matches = path.find(document.node, call.is_replaying)
     if not (targets := targets_of(matches, (STRING,), path, b"not a string")):
         return [None] * len(matches)
@@ -145,6 +179,7 @@ def json_strappend(call: Call, key: bytes, *arguments: bytes) -> Reply:
         results.append(lengths.get(route))
     repeats = Counter(route for route, _ in targets) if len(targets) > 1 else {targets[0][0]: 1}
     for route, node in dict(targets).items():
+        # The string loses its closing quote, and the suffix both of its quotes.
         document.replace(route, b"".join((memoryview(bytes(node))[:-1], suffix[1:-1] * repeats[route], b'"')))
     call.db.changed(key, "json.strappend")
     return lengths[targets[-1][0]] if path.is_legacy else list(results)

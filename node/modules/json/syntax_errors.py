@@ -34,6 +34,7 @@ def is_utf8(text: bytes) -> bool:
 
 
 def find_error(text: bytes, max_depth: int) -> JsonError | None:
+    """Return the first syntax error in a text, or None if it is valid JSON of at most `max_depth` levels."""
     if not is_utf8(text):
         return JsonError(NOT_UTF8)
     reader = _Reader(text)
@@ -50,32 +51,43 @@ def find_error(text: bytes, max_depth: int) -> JsonError | None:
 
 
 class _Reader:
+    """A recursive-descent validator. A method consumes what it is named after, or raises JsonError."""
+
     def __init__(self, text: bytes) -> None:
-        self.text, self.at = text, 0
+        self.text = text
+        self.at = 0
 
     def error(self, what: str, at_end: str | None = None) -> JsonError:
-        """Blame the next byte. If there is none, `at_end` is the reason."""
+        """Return the error `what` for the next byte, with its line and column.
+
+        If the text has ended, `at_end` is the reason instead, if it is given.
+        """
         read = self.text[: self.at + 1]
-        line, column = read.count(b"\n") + 1, len(read) - read.rfind(b"\n") - 1
+        line = read.count(b"\n") + 1
+        column = len(read) - read.rfind(b"\n") - 1
         reason = at_end if at_end and self.at >= len(self.text) else what
         return JsonError(f"{reason} at line {line} column {column}")
 
     def match(self, pattern: re.Pattern[bytes]) -> re.Match[bytes]:
+        """Consume a pattern that is known to match here, if only with no bytes."""
         found = pattern.match(self.text, self.at)
         assert found is not None
         self.at = found.end()
         return found
 
     def peek(self) -> bytes:
+        """Skip white space, and return the next byte without consuming it. It is empty at the end."""
         self.match(_SPACES)
         return self.text[self.at : self.at + 1]
 
     def take(self, expected: bytes) -> bool:
+        """Consume the one byte `expected` if it comes next, and return whether it did."""
         is_next = self.text.startswith(expected, self.at)
         self.at += is_next
         return is_next
 
     def value(self, depth_left: int) -> None:
+        """Consume any value, which may have `depth_left` levels of arrays and objects."""
         first = self.peek()
         if first in (b"[", b"{"):
             if depth_left <= 0:
@@ -92,6 +104,7 @@ class _Reader:
             raise self.error("expected value", _NO_VALUE)
 
     def container(self, is_object: bool, depth_left: int) -> None:
+        """Consume an object or array, from its opening bracket on."""
         close = b"}" if is_object else b"]"
         no_end = "EOF while parsing an object" if is_object else "EOF while parsing a list"
         self.at += 1
@@ -112,6 +125,7 @@ class _Reader:
                     raise self.error("trailing comma")
 
     def number(self) -> None:
+        """Consume a number. It must have no leading zero, end with a digit, and fit in a double."""
         found = self.match(_NUMBER)
         if found[1] and found[1].startswith(b"0") and len(found[1]) > 1:
             self.at = found.start(1) + 1
@@ -123,6 +137,7 @@ class _Reader:
             raise self.error("number out of range")
 
     def string(self) -> None:
+        """Consume a string, from its opening quote on."""
         self.at += 1
         while self.match(_PLAIN_STRING) and not self.take(b'"'):
             if not self.take(b"\\"):
@@ -131,6 +146,7 @@ class _Reader:
             if not self.take(b"u"):
                 raise self.error("invalid escape", _NO_STRING_END)
             code = self.hex()
+            # A UTF-16 high surrogate must be followed by a low one, and a low one must not stand alone.
             if 0xD800 <= code < 0xDC00:
                 if not (self.take(b"\\") and self.take(b"u")):
                     raise self.error("unexpected end of hex escape", _NO_STRING_END)
@@ -142,6 +158,7 @@ class _Reader:
                 raise self.error(_LONE_SURROGATE)
 
     def hex(self) -> int:
+        """Consume the four hexadecimal digits of a Unicode escape, and return their value."""
         if _HEX.match(self.text, self.at):
             return int(self.match(_HEX)[0], 16)
         is_cut_short = self.at + 4 > len(self.text)

@@ -15,9 +15,9 @@ from shoal.node.modules.json.syntax_errors import JsonError, find_error
 from shoal.plugin import IS_COMPILED, Budget, CommandError
 
 if IS_COMPILED and not TYPE_CHECKING:
-    from shoal.node.modules.json.native import text_loops
+    from shoal.node.modules.json.native import node_loops, text_loops
 else:
-    from shoal.node.modules.json import text_loops
+    from shoal.node.modules.json import node_loops, text_loops
 
 __all__ = [
     "INT64",
@@ -27,6 +27,7 @@ __all__ = [
     "decode",
     "encode",
     "indented",
+    "node_loops",
     "string_of",
     "text_loops",
 ]
@@ -39,11 +40,12 @@ encode = msgspec.json.Encoder().encode
 _BACKSLASH = ord("\\")
 _STRING = rb'"(?:[^"\\]++|\\.)*+"'
 _STRING_OR_NUMBER = re.compile(_STRING + rb"|(-?\d++)([.eE][-+.eE\d]*+)?")
+"""Strings match so that digits in them are skipped. The groups are a number's integer part and its rest."""
 
 
 def canonical(text: bytes, max_depth: int) -> bytes:
     """Return the canonical form of a text. Raises JsonError."""
-    if text_loops.is_common(text) and max_depth >= 0:
+    if text_loops.is_common(text) and max_depth >= 0:  # below 0, the value's place is too deep already
         return text
     depth, has_odd_numbers = text_loops.survey(text)
     if depth <= max_depth:
@@ -55,7 +57,7 @@ def canonical(text: bytes, max_depth: int) -> bytes:
 
 
 def _widen(found: re.Match[bytes]) -> bytes:
-    """Turn an integer that 64 bits cannot hold into a double."""
+    """Return a match of `_STRING_OR_NUMBER`, as a double if it is -0 or an integer beyond 64 bits."""
     digits = found[1]
     if digits is None or found[2]:
         return found[0]
@@ -83,11 +85,12 @@ def as_values(texts: bytes) -> list[Any]:
 
 
 def _signed(found: re.Match[bytes]) -> bytes:
+    """Return a match of `_STRING_OR_NUMBER`, as a double if it is an integer outside the signed range."""
     return found[0] if found[1] is None or found[2] or int(found[1]) in INT64 else found[1] + b".0"
 
 
 def indented(text: bytes, indent: bytes, newline: bytes, space: bytes, budget: Budget) -> bytes:
-    """Lay out a text as the options of JSON.GET ask."""
+    """Lay out a text as the options of JSON.GET ask. A first pass measures it, to check the limits."""
     size = text_loops.lay_out(text, indent, newline, space, bytearray())
     if size > MAX_BYTES:
         raise CommandError(TOO_LARGE_REPLY)

@@ -8,6 +8,7 @@ from array import array
 from typing import Any
 
 from shoal.node.modules import array_casts
+from shoal.node.modules.json import byte_strings
 
 QUOTE, BACKSLASH, COMMA, COLON, MINUS, DOT, ZERO, NINE, LOWER_E, UPPER_E = b'"\\,:-.09eE'
 LOWER_U = ord("u")
@@ -18,20 +19,27 @@ COMMON = {text: text for text in (b"true", b"false", b"null", *map(b"%d".__mod__
 """Members share these values, as they do in Redis."""
 
 
-def closing_quote(data: bytes, at: int, stop: int) -> int:
-    """Return where the string around `at` ends, or a position from `stop` on."""
+def closing_quote(data: bytes, start: int, stop: int) -> int:
+    """Return where the string whose contents begin at `start` ends, or else `stop`.
+
+    A quote after an odd number of backslashes is escaped, and does not end it.
+    """
     while True:
-        while at < stop and data[at] not in (QUOTE, BACKSLASH):
-            at += 1
-        if at >= stop or data[at] == QUOTE:
-            return at
-        at += 2
+        quote = byte_strings.find(data, QUOTE, start, stop)
+        escapes = quote
+        while escapes > start and data[escapes - 1] == BACKSLASH:
+            escapes -= 1
+        if quote == stop or (quote - escapes) & 1 == 0:
+            return quote
+        start = quote + 1
 
 
 def value_end(text: bytes, start: int, limit: int) -> int:
     """Return where the value or name at `start` ends, or -1 if it is not shorter than `limit`."""
-    data, stop = text, min(len(text), start + limit)
-    at, depth = max(start, 0), 0
+    data = text
+    stop = min(len(text), start + limit)
+    at = max(start, 0)
+    depth = 0
     while at < stop:
         byte = data[at]
         if byte == QUOTE:
@@ -54,9 +62,14 @@ def next_value(text: bytes, start: int) -> int:
 
 
 def piece(text: bytes, start: int, stop: int) -> bytes:
-    """`text[start:stop]`. In C, a pointer is cut without the objects for a slice and its ends."""
+    """Return `text[start:stop]`. In C, a pointer is cut without the objects for a slice and its ends."""
     data = text
     return data[start:stop] if 0 <= start <= stop <= len(text) else text[start:stop]
+
+
+def value_at(text: bytes, start: int) -> bytes:
+    """Return the text of the value that begins at `start`."""
+    return piece(text, start, next_value(text, start) - 1)
 
 
 def child_start(text: bytes, start: int, step: Any) -> int:
@@ -91,9 +104,9 @@ def route_start(text: bytes, skipped: int, route: tuple[bytes | int, ...], first
 
 
 def part(text: bytes, skipped: int, route: tuple[bytes | int, ...], first: int) -> bytes | None:
-    """Return the value at `route_start`."""
+    """Return the text of the value at `route_start`, or None if there is none."""
     start = route_start(text, skipped, route, first)
-    return None if start < 0 else piece(text, start, next_value(text, start) - 1)
+    return None if start < 0 else value_at(text, start)
 
 
 def with_part(
@@ -103,7 +116,15 @@ def with_part(
     start = route_start(text, skipped, route, first)
     if start < 0:
         return None
-    return b"".join((piece(text, 0, start), value, piece(text, next_value(text, start) - 1, len(text))))
+    return byte_strings.replaced(text, start, next_value(text, start) - 1, value)
+
+
+def with_changed_part(text: bytes, route: tuple[bytes | int, ...], first: int, change: Any) -> bytes:
+    """Like `with_part` for a route that exists. `change` returns the new value for the old one."""
+    start = route_start(text, 0, route, first)
+    assert start >= 0
+    end = next_value(text, start) - 1
+    return byte_strings.replaced(text, start, end, bytes(change(piece(text, start, end))))
 
 
 def split(text: bytes, start: int, stop: int) -> list[bytes]:
@@ -120,7 +141,8 @@ def count_values(text: bytes, start: int, stop: int) -> int:
     """Return how many values `split` would."""
     count = 0
     while start < stop:
-        start, count = next_value(text, start), count + 1
+        start = next_value(text, start)
+        count += 1
     return count
 
 
@@ -132,127 +154,6 @@ def spliced(run: bytes, start: int, stop: int, added: bytes) -> bytes:
     return b",".join([text for text in (run[: max(begin - 1, 0)], added, run[end:]) if text])
 
 
-def without_member(text: bytes, name: bytes) -> bytes:
-    """Remove a member that an object has. As in Redis, the last one takes its place."""
-    value = child_start(text, 0, name)
-    start, end = value - len(name) - 1, next_value(text, value)
-    if end == len(text):
-        return text[: max(start - 1, 1)] + b"}"
-    last = after = end
-    while after < len(text):
-        last, after = after, next_value(text, next_value(text, after))
-    return b"".join((text[:start], text[last:-1], text[end - 1 : last - 1], b"}"))
-
-
-def follow_each(nodes: list[Any], route: tuple[bytes | int, ...], follow: Any) -> list[Any]:
-    """Return the `part` of each text. For a node that is no text, ask `follow`."""
-    return [part(node, 0, route, 0) if type(node) is bytes else follow(node, route) for node in nodes]
-
-
-def text_bytes(nodes: Any) -> int:
-    """Return the total length of the nodes that are texts."""
-    total = 0
-    for node in nodes:
-        if type(node) is bytes:
-            total += len(node)
-    return total
-
-
-def short_bytes(nodes: Any, limit: int) -> int:
-    """Like `text_bytes`, but only for the texts up to a length."""
-    total = 0
-    for node in nodes:
-        if type(node) is bytes and len(node) <= limit:
-            total += len(node)
-    return total
-
-
-def joined(nodes: Any) -> bytes:
-    """Return the texts of some nodes, with commas between them."""
-    return b",".join([node if type(node) is bytes else bytes(node) for node in nodes])
-
-
-def object_text(members: dict[bytes, Any]) -> bytes:
-    parts = [b"{"]
-    for name, node in members.items():
-        parts += (name, b":", node if type(node) is bytes else bytes(node), b",")
-    if members:
-        parts.pop()
-    parts.append(b"}")
-    return b"".join(parts)
-
-
-def descend(text: bytes, name: bytes, route: tuple[Any, ...], nodes: list[Any], routes: Any) -> None:
-    """Append a value and all within it, parents first. With a `name`, only the objects with that member."""
-    if text[0] not in (OPEN_ARRAY, OPEN_OBJECT):
-        if not name:  # a long string is not read
-            nodes.append(text)
-            if routes is not None:
-                routes.append(route)
-    elif has_name(text, name):
-        _descend_from(text, 0, name, list(route), nodes, routes)
-
-
-def _descend_from(
-    text: bytes, start: int, name: bytes, route: list[Any], nodes: list[Any], routes: Any
-) -> int:
-    """`descend` into the value at `start`, and return its end. Each byte is scanned once, however deep."""
-    place = len(nodes)
-    is_wanted = not name
-    is_object = text[start] == OPEN_OBJECT
-    if not is_object and text[start] != OPEN_ARRAY:
-        end = next_value(text, start) - 1
-    elif text[start + 1] in (CLOSE_ARRAY, CLOSE_OBJECT):
-        end = start + 2
-    else:
-        end = start + 1
-        index = 0
-        while index == 0 or text[end - 1] == COMMA:
-            child = next_value(text, end) if is_object else end
-            is_wanted = is_wanted or (is_object and text.startswith(name, end))
-            if routes is not None:
-                route.append(piece(text, end, child - 1) if is_object else index)
-            end = _descend_from(text, child, name, route, nodes, routes) + 1
-            if routes is not None:
-                route.pop()
-            index += 1
-    if is_wanted:
-        nodes.insert(place, piece(text, start, end))
-        if routes is not None:
-            routes.insert(place, tuple(route))
-    return end
-
-
-def has_name(text: bytes, name: bytes) -> bool:
-    """Whether a text contains a quoted name. JSON is full of quotes, so look for its first letter first."""
-    return not name or (name[1] in text and text.find(name) >= 0)
-
-
-def may_have_name(nodes: list[Any], name: bytes, limit: int) -> list[bool]:
-    """`has_name` for each text up to a length. True for all other nodes."""
-    return [type(node) is not bytes or len(node) > limit or has_name(node, name) for node in nodes]
-
-
-def add_children(nodes: list[Any], start: int, found: list[Any], limit: int) -> tuple[int, int]:
-    """Append the children of the texts from a position on, until a branch comes or `limit` are found.
-
-    Returns the next position, and the number of containers that were read.
-    """
-    containers = 0
-    while start < len(nodes) and len(found) < limit and type(nodes[start]) is bytes:
-        text = nodes[start]
-        start += 1
-        if text[0] not in (OPEN_ARRAY, OPEN_OBJECT):
-            continue
-        containers += 1
-        end = 1
-        while end < len(text) - 1:
-            child = next_value(text, end) if text[0] == OPEN_OBJECT else end
-            end = next_value(text, child)
-            found.append(piece(text, child, end - 1))
-    return start, containers
-
-
 def shift(numbers: "array[int]", start: int, amount: int) -> None:
     """Add to the 64-bit numbers from a position on."""
     view = array_casts.integers(numbers)
@@ -261,9 +162,14 @@ def shift(numbers: "array[int]", start: int, amount: int) -> None:
 
 
 def string_length(text: bytes) -> int:
-    """Return the number of bytes in a string. Only control characters have an escape with `u`."""
-    data, stop = text, len(text) - 1
-    at, length = 1, 0
+    """Return the number of bytes in a string once it is decoded.
+
+    Each escape stands for one byte, since only control characters have an escape with `u`.
+    """
+    data = text
+    stop = len(text) - 1
+    at = 1
+    length = 0
     if b"\\" not in text:
         return stop - 1
     while at < stop:
@@ -273,24 +179,33 @@ def string_length(text: bytes) -> int:
 
 
 def lay_out(text: bytes, indent: bytes, newline: bytes, space: bytes, into: bytearray) -> int:
-    """Return the size of a text with JSON.GET's spacing. Write it too, if `into` has exactly that size."""
-    data, stop, out = text, len(text), into
+    """Return the size of a text with JSON.GET's spacing, and write it to `into` unless that is empty.
+
+    The caller first measures with an empty buffer, and then passes one of exactly that size.
+    """
+    data = text
+    stop = len(text)
+    out = into
     at = size = depth = 0
     writes = len(into) > 0
     while at < stop:
-        byte, end, breaks = data[at], at + 1, False
+        byte = data[at]
+        end = at + 1  # of the token that is copied
+        breaks = False  # whether it opens a container whose contents go on a new line
         if byte == QUOTE:
             end = min(closing_quote(data, end, stop) + 1, stop)
         elif byte in (OPEN_ARRAY, OPEN_OBJECT):
             breaks = data[end] not in (CLOSE_ARRAY, CLOSE_OBJECT)
-            depth, end = depth + breaks, min(end + (not breaks), stop)
+            depth += breaks
+            end = min(end + (not breaks), stop)  # an empty container is copied whole
         elif byte in (CLOSE_ARRAY, CLOSE_OBJECT):
             depth -= 1
             size = _repeat(out, _repeat(out, size, newline, 1, writes), indent, depth, writes)
         if writes:
             for each in range(end - at):
                 out[size + each] = data[at + each]
-        size, at = size + end - at, end
+        size += end - at
+        at = end
         if breaks or byte == COMMA:
             size = _repeat(out, _repeat(out, size, newline, 1, writes), indent, depth, writes)
         elif byte == COLON:
@@ -299,7 +214,9 @@ def lay_out(text: bytes, indent: bytes, newline: bytes, space: bytes, into: byte
 
 
 def _repeat(out: bytearray, at: int, text: bytes, times: int, writes: bool) -> int:
-    data, size = text, len(text)
+    """Write a text several times at a position, if `writes` is set. Return the position after that."""
+    data = text
+    size = len(text)
     if writes and size:
         for time in range(times):
             for each in range(size):
@@ -317,17 +234,22 @@ def skip(text: bytes, count: int) -> int:
 
 def take_run(text: bytes, start: int, limit: int) -> tuple[int, int]:
     """Return the end and the number of the elements from `start` that are together shorter than `limit`."""
-    at, count = start, 0
+    at = start
+    count = 0
     while count == 0 or text[at - 1] == COMMA:
         end = value_end(text, at, start + limit - at)
         if end < 0:
             break
-        at, count = end + 1, count + 1
+        at = end + 1
+        count += 1
     return at - 1, count
 
 
 def take_members(text: bytes, start: int, limit: int, members: dict[bytes, Any]) -> int:
-    """Add the members from `start` to a dict. Stop at the closing brace, or at the name of a long value."""
+    """Add the members from `start` to a dict, and return the position at which that stops.
+
+    That is the closing brace, or the name of the first value that is not shorter than `limit`.
+    """
     while True:
         value_start = next_value(text, start)
         end = value_end(text, value_start, limit)
@@ -347,7 +269,8 @@ def is_common(text: bytes) -> bool:
 
 def survey(text: bytes) -> tuple[int, bool]:
     """Return the nesting depth of any text, and whether it has -0 or an integer that may exceed 64 bits."""
-    data, stop = text, len(text)
+    data = text
+    stop = len(text)
     at = depth = deepest = 0
     is_odd = False
     while at < stop:
@@ -365,6 +288,7 @@ def survey(text: bytes) -> tuple[int, bool]:
             while at < stop and ZERO <= data[at] <= NINE:
                 at += 1
             before = data[first - 1] if first else COMMA
+            # These digits are an integer, unless they follow a point or go on with a fraction or exponent.
             if before != DOT and (at == stop or data[at] not in (DOT, LOWER_E, UPPER_E)):
                 is_zero = byte == ZERO and at - first == 1
                 is_odd = is_odd or at - first > SAFE_DIGITS or (is_zero and before == MINUS)

@@ -1,4 +1,9 @@
-"""The commands that set, merge and delete values. Each checks everything before its first change."""
+"""The commands that set, merge and delete values. Each checks everything before its first change.
+
+`written` is a path as the client wrote it. A *route* is the names and indexes that lead to a value.
+`path.route` is empty for the root, and None for a path that needs a search. A node is a value as `nodes.py`
+stores it: its text, or a branch if it is an object or array of `PIECE_BYTES` or more.
+"""
 
 from __future__ import annotations
 
@@ -52,7 +57,7 @@ from shoal.node.modules.json.path_budget import PathBudget, budget_for
 from shoal.node.modules.json.path_parser import path_of
 from shoal.node.modules.json.paths import Match, Names, Path
 from shoal.node.modules.json.syntax_errors import JsonError
-from shoal.node.modules.json.text import canonical, encode
+from shoal.node.modules.json.text import canonical, encode, node_loops
 from shoal.plugin import OK, Call, CommandError, Reply
 
 NOT_AT_ROOT = "ERR new objects must be created at the root"
@@ -60,6 +65,9 @@ SYNTAX_ERROR = "ERR syntax error"
 FEW_DELETIONS = 32
 """With more in one array, rebuilding the range between them is faster."""
 _ALLOW_OVERWRITING = ((), (b"XX",))
+"""The options of JSON.SET with which `_set_short` may replace a value."""
+_ALLOW_ADDING = ((), (b"NX",))
+"""The options of JSON.SET with which `_set_short` may add a member."""
 MERGING = 60
 """The work for a member of a patch."""
 
@@ -76,8 +84,9 @@ class Places:
 
 
 def json_set(call: Call, key: bytes, written: bytes, text: bytes, *options: bytes) -> Reply:
+    """JSON.SET: set the value `text` at a path. The reply is a null if nothing was set."""
     path = path_of(written)
-    if path.route is not None and options in _ALLOW_OVERWRITING and _overwrite(call, key, path.route, text):
+    if path.route is not None and _set_short(call, key, path.route, text, options):
         call.db.changed(key, "json.set")
         return OK
     condition, float_type = _options("json.set", options) if options else (None, None)
@@ -90,28 +99,53 @@ def json_set(call: Call, key: bytes, written: bytes, text: bytes, *options: byte
     if not _set(call, key, document, path, value, condition):
         return None
     call.db.changed(key, "json.set")
-    if float_type is not None:  # which older servers do not know
+    if float_type is not None:  # older servers do not know FPHA, so propagate the rounded value
         call.propagate(b"JSON.SET", key, written, value)
     return OK
 
 
-def _overwrite(call: Call, key: bytes, route: Route, text: bytes) -> bool:
-    """Try `overwritten` before the search for places and their checks. Otherwise it changes nothing."""
-    document = call.db.for_change(key) if len(text) < PIECE_BYTES else None
+def _set_short(call: Call, key: bytes, route: Route, text: bytes, options: tuple[bytes, ...] = ()) -> bool:
+    """Try the fast path for replacing a value with a short one, or adding a member. Return whether it did.
+
+    It skips the search for places and their checks. If it does not apply, it changes nothing, and leaves any
+    error to the general path.
+    """
+    may_overwrite = options in _ALLOW_OVERWRITING
+    may_add = options in _ALLOW_ADDING
+    if len(text) >= PIECE_BYTES or not (may_overwrite or (may_add and route)):
+        return False
+    document = call.db.for_change(key)
     if type(document) is not Document or len(document.node) >= MAX_BYTES - PIECE_BYTES:
         return False
     try:
-        node = overwritten(document.node, route, canonical(text, MAX_DEPTH - len(route)))
+        value = canonical(text, MAX_DEPTH - len(route))
     except JsonError:
         return False
-    if node is not None:
+    if may_overwrite and (node := overwritten(document.node, route, value)) is not None:
         document.node = node
-    return node is not None
+        return True
+    return may_add and _add_member(document, route, value)
+
+
+def _add_member(document: Document, route: Route, value: bytes) -> bool:
+    """Add a short member if the route ends with a name that an object lacks, and return whether it did."""
+    if not route or not isinstance(name := route[-1], bytes) or len(name) + len(value) + 2 > PIECE_BYTES:
+        return False
+    parent = follow(document.node, route[:-1])
+    if parent is None or kind_of(parent) != OBJECT or follow(parent, (name,)) is not None:
+        return False
+    document.update(route[:-1], partial(with_member, name, value))
+    return True
 
 
 def _options(command: str, options: Sequence[bytes]) -> tuple[bytes | None, str | None]:
-    """Return NX or XX, and the type after FPHA."""
-    condition, float_type, rest = None, None, iter(options)
+    """Parse the options of JSON.SET or JSON.MERGE. Return NX or XX, and the float type after FPHA.
+
+    JSON.MERGE has only FORMAT, which is validated and has no effect.
+    """
+    condition = None
+    float_type = None
+    rest = iter(options)
     for option in map(bytes.upper, rest):
         if option in (b"NX", b"XX") and condition is None and command == "json.set":
             condition = option
@@ -129,7 +163,10 @@ def _options(command: str, options: Sequence[bytes]) -> tuple[bytes | None, str 
 
 
 def _narrowed(value: bytes, float_type: str) -> bytes:
-    """`decode` would take 25 times as long for a number with an extreme exponent."""
+    """Return a value with its arrays of numbers rounded to a float type, for the option FPHA.
+
+    It uses `json.loads`, since msgspec would take 25 times as long for a number with an extreme exponent.
+    """
     try:
         return encode(narrow_floats.narrowed(json.loads(value), float_type))
     except OverflowError:
@@ -137,7 +174,10 @@ def _narrowed(value: bytes, float_type: str) -> bytes:
 
 
 def _document(call: Call, key: bytes, path: Path) -> Document | None:
-    """A document that is replaced as a whole needs no copy for a snapshot."""
+    """Return the document for a write at a path, or None if the key is missing.
+
+    One that is replaced or deleted as a whole needs no copy for a snapshot, so `for_change` is skipped.
+    """
     if path.route != ():
         return for_change(call, key)
     value = call.db.touch(key)
@@ -155,7 +195,10 @@ def _set(
     condition: bytes | None,
     budget: PathBudget | None = None,
 ) -> bool:
-    """Return whether anything was set."""
+    """Set a canonical value at a path, under the `condition` NX or XX. Return whether anything was set.
+
+    Only the root path can create a key. Replacing a whole document keeps its expiry.
+    """
     if path.route == ():
         if document is not None and condition == b"NX":
             return False
@@ -182,6 +225,11 @@ def _places(
     condition: bytes | None = None,
     budget: PathBudget | None = None,
 ) -> Places:
+    """Return where a write at a path puts its value in an existing document.
+
+    These are the outermost matches. Without a match, a path of single steps that ends with a name adds that
+    member, if its parent is an object. NX rules out the former, and XX the latter.
+    """
     matches = path.find(document.node, call.is_replaying, budget)
     if matches and condition != b"NX":
         routes = outermost([route for route, _ in matches]) if path.route is None else [path.route]
@@ -194,15 +242,21 @@ def _places(
     if not isinstance(last, Names):
         raise CommandError("ERR array index out of range")
     (name,) = last.steps
+    # A new member also takes a colon and a comma.
     if path.route is not None:
         parent = follow(document.node, path.route[:-1])
         return Places([path.route] if parent and kind_of(parent) == OBJECT else [], True, len(name) + 2)
+    # The path has a negative index. It has at most one match, so the search needs no limits.
     parents = Path(b"", b"", leading).find(document.node, True)
     routes = [(*route, name) for route, parent in parents if kind_of(parent) == OBJECT]
     return Places(routes, True, len(name) + 2)
 
 
 def json_mset(call: Call, *arguments: bytes) -> Reply:
+    """JSON.MSET: check each triple of key, path and value against the present data, then set them all.
+
+    `growth` adds up the bytes that the earlier triples add to each key, for the limit on its size.
+    """
     writes = []
     growth: dict[bytes, int] = defaultdict(int)
     budget = None
@@ -232,26 +286,33 @@ def _pay_for_copies(budget: PathBudget, count: int, value: bytes) -> None:
 
 
 def _budget_of_many(call: Call, arguments: Sequence[bytes], factor: int, spent: int = 0) -> PathBudget:
-    """For paths without a route. The values count too, since a later path may search an earlier one."""
+    """Return one budget for all triples of JSON.MSET, with `spent` units of work added to its allowance.
+
+    Only paths without a route need it. Its size includes the values, since a later path may search an earlier
+    value.
+    """
     documents = (call.db.peek(key) for key in set(arguments[::3]))
-    size = sum(len(each.node) for each in documents if type(each) is Document) + sum(
-        map(len, arguments[2::3])
-    )
+    size = sum(len(each.node) for each in documents if type(each) is Document)
+    size += sum(map(len, arguments[2::3]))
     extra = spent + WORK_PER_PATH * (len(arguments) // 3)
     return budget_for(size, call.is_replaying, factor=factor, extra=extra)
 
 
 def _set_all(call: Call, writes: list[tuple[bytes, Path, bytes]], budget: PathBudget | None) -> Reply:
-    """The budget can end here only if the earlier writes have made the later paths far more costly."""
+    """Apply the checked writes of JSON.MSET in order. If only some succeed, propagate just those.
+
+    A write that an earlier one has made impossible is skipped. If the budget ends, the rest is dropped and
+    the reply is an error. That happens only if the earlier writes have made the later paths far more costly.
+    """
     applied: list[bytes] = []
     reply: Reply = OK
     for key, path, value in writes:
         try:
-            is_set = path.route is not None and _overwrite(call, key, path.route, value)
+            is_set = path.route is not None and _set_short(call, key, path.route, value)
             if is_set or _set(call, key, _document(call, key, path), path, value, None, budget):
                 call.db.changed(key, "json.mset")
                 applied += (key, path.written, value)
-        except CommandError as error:  # otherwise an earlier write to the same key has changed the place
+        except CommandError as error:
             if error.text == TOO_MUCH_WORK.encode():
                 reply = CommandError(TOO_MUCH_WORK)
                 break
@@ -261,27 +322,52 @@ def _set_all(call: Call, writes: list[tuple[bytes, Path, bytes]], budget: PathBu
 
 
 def json_merge(call: Call, key: bytes, written: bytes, text: bytes, *options: bytes) -> Reply:
+    """JSON.MERGE: apply the merge patch `text` at a path. The reply is a null if it has no place."""
     path = path_of(written)
     if options:
         _options("json.merge", options)
-    document, value = for_change(call, key), value_of(call, text)
-    places = None if document is None else _places(call, document, path)
-    if document is None or places is None or places.are_new:
-        is_changed = _set(call, key, document, path, value, None)
-    else:
-        check_growth(call, document, places.routes, value, work=MERGING * value.count(b'":'))
-        merge = partial(_merged, packed(value))
-        for route in places.routes:
-            document.update(route, merge)
-        is_changed = bool(places.routes)
-    if not is_changed:
+    document = for_change(call, key)
+    is_merged = document is not None and _merge_within_piece(document, path.route, text)
+    if not (is_merged or _merge(call, key, document, path, value_of(call, text))):
         return None
     call.db.changed(key, "json.merge")
     return OK
 
 
+def _merge_within_piece(document: Document, route: Route | None, text: bytes) -> bool:
+    """Try the fast path for a short patch to an existing value of a short document. Return whether it did.
+
+    Like `_set_short`, it otherwise changes nothing, and leaves any error to the general path.
+    """
+    root = document.node
+    if route is None or type(root) is not bytes or len(root) >= PIECE_BYTES or len(text) >= PIECE_BYTES:
+        return False
+    try:
+        patch = canonical(text, MAX_DEPTH - len(route))
+    except JsonError:
+        return False
+    if (merged := node_loops.with_merged_part(root, route, patch)) is None:
+        return False
+    document.node = packed(merged)
+    return True
+
+
+def _merge(call: Call, key: bytes, document: Document | None, path: Path, patch: bytes) -> bool:
+    """Merge a patch into each match, or set it as a new key or member. Return whether it had a place."""
+    places = None if document is None else _places(call, document, path)
+    if document is None or places is None or places.are_new:
+        return _set(call, key, document, path, patch, None)
+    check_growth(call, document, places.routes, patch, work=MERGING * patch.count(b'":'))
+    merge = partial(_merged, packed(patch))
+    for route in places.routes:
+        document.update(route, merge)
+    return bool(places.routes)
+
+
 def _merged(patch: Node, node: Node) -> Node:
-    """JSON Merge Patch, RFC 7396."""
+    """Return a node with a JSON Merge Patch (RFC 7396) applied. A branch is modified in place."""
+    if isinstance(patch, bytes) and isinstance(node, bytes):
+        return node_loops.merged(node, patch)
     if kind_of(patch) != OBJECT:
         return bytes(patch)
     if kind_of(node) != OBJECT:
@@ -310,7 +396,7 @@ def json_del(call: Call, key: bytes, written: bytes = b".", *ignored: bytes) -> 
         return 1
     count = _delete_matches(document, path.find(document.node, call.is_replaying))
     if count:
-        if len(document.node) == len(b"{}"):
+        if len(document.node) == len(b"{}"):  # or `[]`
             _emptied(call, key)
         call.db.changed(key, "json.del")
     return count
@@ -332,13 +418,17 @@ def _delete_matches(document: Document, matches: list[Match]) -> int:
 
 
 def _emptied(call: Call, key: bytes) -> None:
-    """Redis 8 deletes such a key, and Redis Stack keeps it. So propagate a command on which they agree."""
+    """Delete a key whose document JSON.DEL has emptied, if `json.delete-empty-documents` is set.
+
+    Redis 8 deletes such a key, and Redis Stack keeps it. So this propagates a command on which they agree.
+    """
     if DELETES_EMPTY(call):
         call.db.delete(key)
     call.propagate(b"JSON.DEL" if DELETES_EMPTY(call) else b"JSON.CLEAR", key, b"$")
 
 
 def _without(steps: list[Step], node: Node) -> Node:
+    """Return an object or array without the children that have these names or indexes."""
     if kind_of(node) == OBJECT:
         for name in sorted([step for step in steps if isinstance(step, bytes)]):
             node = without_member(name, node)
@@ -348,14 +438,18 @@ def _without(steps: list[Step], node: Node) -> Node:
         for index in sorted(indexes, reverse=True):
             node = spliced(node, index, index + 1, ())
         return node
-    array, start, stop = as_array(node), min(indexes), max(indexes) + 1
+    array = as_array(node)
+    start = min(indexes)
+    stop = max(indexes) + 1
     kept = (each for index, each in enumerate(array.elements(start, stop), start) if index not in indexes)
     array.splice(start, stop, kept)
     return array
 
 
 def json_clear(call: Call, key: bytes, written: bytes = b".", *ignored: bytes) -> Reply:
-    path, document = path_of(written), existing(for_change(call, key))
+    """JSON.CLEAR: empty the matching containers and zero the numbers. Replies with how many have changed."""
+    path = path_of(written)
+    document = existing(for_change(call, key))
     cleared = {
         route: empty
         for route, node in path.find(document.node, call.is_replaying)

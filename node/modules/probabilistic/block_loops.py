@@ -6,18 +6,23 @@ servers must find its items again. In the compiled module, `data` is a C pointer
 """
 
 PAGE_BYTES = 1 << 15
-_PAGE_SHIFT, _IN_PAGE = 15, PAGE_BYTES - 1
+_PAGE_SHIFT = 15
+_IN_PAGE = PAGE_BYTES - 1
+"""The mask that turns a position in a block into one in its page."""
 ZEROS = _ZEROS = bytearray(PAGE_BYTES)
+"""The shared empty page. Here and in the other loops, the name with an underscore is a C variable."""
 _NO_PAGES: list[bytearray] = []
 _BLOCK_OVERHEAD = 176
 
-_UINT32_MAX, _UINT64_MAX = 0xFFFFFFFF, 0xFFFFFFFFFFFFFFFF
-_MULTIPLIER_32, _MULTIPLIER_64 = 0x5BD1E995, 0xC6A4A7935BD1E995
+_UINT32_MAX = 0xFFFFFFFF
+_UINT64_MAX = 0xFFFFFFFFFFFFFFFF
+_MULTIPLIER_32 = 0x5BD1E995
+_MULTIPLIER_64 = 0xC6A4A7935BD1E995
 
 
 def _word_at(data: bytes | bytearray, at: int) -> int:
     """Read 32 bits in little-endian order."""
-    highest = data[at + 3]
+    highest = data[at + 3]  # in C, this widens the byte, so that the shift cannot overflow
     return data[at] | data[at + 1] << 8 | data[at + 2] << 16 | highest << 24
 
 
@@ -31,7 +36,8 @@ def _tail(data: bytes, start: int, end: int) -> int:
 
 def murmur_32(item: bytes, seed: int) -> int:
     """Austin Appleby's MurmurHash2, which is in the public domain."""
-    data, size = item, len(item)
+    data = item
+    size = len(item)
     state = (seed ^ size) & _UINT32_MAX
     whole = size - (size & 3)
     for at in range(0, whole, 4):
@@ -44,8 +50,9 @@ def murmur_32(item: bytes, seed: int) -> int:
 
 
 def murmur_64(item: bytes, seed: int) -> int:
-    """Its variant MurmurHash64A."""
-    data, size = item, len(item)
+    """MurmurHash64A, the 64-bit variant of `murmur_32`."""
+    data = item
+    size = len(item)
     state = seed ^ (size * _MULTIPLIER_64 & _UINT64_MAX)
     whole = size - (size & 7)
     for at in range(0, whole, 8):
@@ -71,7 +78,9 @@ class Block:
         self.size = size
         self._last = bytearray(size - (count << _PAGE_SHIFT))
         self._pages = [_ZEROS] * count if count else _NO_PAGES
+        """All pages but the last."""
         self._owned = bytearray(count) if count else _ZEROS
+        """For each of them, 1 if no other block has it, so that it may be changed in place."""
 
     def pages(self) -> list[bytearray]:
         return [*self._pages, self._last]
@@ -81,7 +90,7 @@ class Block:
         return self._owned.count(0) * PAGE_BYTES if self._pages else 0
 
     def take(self, pages: list[bytearray]) -> None:
-        """Replace the contents. `ZEROS` may be among them."""
+        """Adopt these pages, which may include `ZEROS`, as the contents. Their sizes must be ours."""
         if list(map(len, pages)) != list(map(len, self.pages())):
             raise ValueError("a string has the wrong size")
         self._last = pages[-1][:] if pages[-1] is _ZEROS else pages[-1]
@@ -90,15 +99,18 @@ class Block:
             self._owned = bytearray([page is not _ZEROS for page in self._pages])
 
     def copy_from(self, other: "Block") -> None:
+        """Become a copy of a block of the same size. Both then share all pages but the last."""
         assert other.size == self.size
         self._last = other._last[:]
         if other._pages:
             self._pages = other._pages[:]
-            self._owned, other._owned = bytearray(len(self._pages)), bytearray(len(self._pages))
+            self._owned = bytearray(len(self._pages))
+            other._owned = bytearray(len(self._pages))
 
     def read(self, start: int, size: int) -> bytes:
         """Return up to `size` bytes."""
-        end, parts = min(start + size, self.size), []
+        end = min(start + size, self.size)
+        parts = []
         while start < end:
             at = start & _IN_PAGE
             parts.append(self._page(start)[at : at + end - start])
@@ -106,6 +118,7 @@ class Block:
         return b"".join(parts)
 
     def write(self, start: int, data: bytes) -> None:
+        """Overwrite the bytes from `start` on. Raises IndexError if they pass the end."""
         if not 0 <= start <= self.size - len(data):
             raise IndexError(start)
         done = 0
@@ -120,7 +133,7 @@ class Block:
         while at < self.size:
             page = self._page(at)
             if page is _ZEROS:
-                at = (at | _IN_PAGE) + 1
+                at = (at | _IN_PAGE) + 1  # the start of the next page
             elif page[at & _IN_PAGE]:
                 return at
             else:
@@ -128,17 +141,20 @@ class Block:
         return self.size
 
     def _memory_bytes(self) -> int:
-        """It counts the shared pages too, since any write may need them."""
+        """Return the block's memory. Shared pages count too, since any write may need its own copy."""
         return _BLOCK_OVERHEAD + self.size + (self.size >> 8)
 
     def _page(self, at: int) -> bytearray:
+        """Return the page that has the byte at this position, for reading."""
         index = at >> _PAGE_SHIFT
         return self._pages[index] if index < len(self._pages) else self._last
 
     def _own_page(self, at: int) -> bytearray:
+        """Return that page for writing. A shared one is copied first."""
         index = at >> _PAGE_SHIFT
         if index < len(self._pages) and not self._owned[index]:
-            self._pages[index], self._owned[index] = bytearray(self._pages[index]), 1
+            self._pages[index] = bytearray(self._pages[index])
+            self._owned[index] = 1
         return self._page(at)
 
     def _byte(self, at: int) -> int:
@@ -153,6 +169,7 @@ class Block:
         return _word_at(page, _word_start(page, index))
 
     def set_word(self, index: int, word: int) -> None:
+        """Set one of the numbers of 32 bits, in little-endian order."""
         page = self._own_page(4 * index)
         at = _word_start(page, index)
         data = page

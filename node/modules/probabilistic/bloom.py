@@ -21,16 +21,23 @@ from shoal.node.modules.probabilistic.sketch import (
 )
 from shoal.plugin import Item, Items, Loading, data_type
 
-UNROUNDED, NONSCALING, ALL_OPTIONS = 1, 8, 15
+UNROUNDED = 1
+"""An option of a filter: the number of bits in a layer is not rounded up to a power of two."""
+NONSCALING = 8
+ALL_OPTIONS = 15
 TIGHTENING = 0.5
 """Each layer has this share of the error rate of the one before. Their sum stays below the user's rate."""
 ORDINARY_HASHES = 43
 MAX_HALVINGS = 1100
 """No double can be halved this often. That bounds the layers, and the hashes of each."""
 
-_LN_2, _LN_2_SQUARED = 0.693147180559945, 0.480453013918201
-"""With Redis's digits, so that the sizes are the same."""
-_HEADER, _LAYER = Struct("<QIII"), Struct("<QQQddIQB")
+_LN_2 = 0.693147180559945
+_LN_2_SQUARED = 0.480453013918201
+"""Both have Redis's digits, so that the sizes are the same."""
+_HEADER = Struct("<QIII")
+"""The numbers of items and of layers, the options and the expansion."""
+_LAYER = Struct("<QQQddIQB")
+"""The fields of `Shape`, with the bits per item after `error`."""
 
 
 def _bits_per_item(error: float) -> float:
@@ -41,12 +48,14 @@ class Shape(NamedTuple):
     """A layer without its bits."""
 
     size: int
+    """In bytes."""
     bits: int
     items: int
     error: float
     hashes: int
     capacity: int
     exponent: int
+    """Unless it is 0, the layer uses 2 ** `exponent` bits."""
 
     @classmethod
     def of(cls, layer: filter_loops.Layer) -> Self:
@@ -56,9 +65,11 @@ class Shape(NamedTuple):
     @staticmethod
     @lru_cache(64)
     def planned(capacity: int, error: float, options: int) -> Shape:
+        """Return the shape of an empty layer for this capacity and error rate, in whole 64-bit words."""
         per_item = _bits_per_item(error)
-        wanted, exponent = capacity * per_item, 0
-        if not options & UNROUNDED:  # an old filter
+        wanted = capacity * per_item
+        exponent = 0
+        if not options & UNROUNDED:  # an old filter: round up to a power of two, which holds more items
             exponent = max(math.frexp(wanted)[1], 1)
             capacity += int(int((1 << exponent) - wanted) / per_item)
             wanted = 1 << exponent
@@ -66,6 +77,7 @@ class Shape(NamedTuple):
         return Shape(size, 8 * size, 0, error, math.ceil(_LN_2 * per_item), capacity, exponent)
 
     def checked(self) -> Self:
+        """Return this shape if it is consistent. Raises ValueError, since clients can send any."""
         require(0 < self.error < 1 and 0 < self.hashes < MAX_HALVINGS, "the error rate")
         require(0 < self.capacity <= INT64_MAX, "the capacity")
         require(
@@ -85,7 +97,7 @@ class Header(NamedTuple):
 
     @classmethod
     def parse(cls, data: bytes) -> Self:
-        """Raises ValueError."""
+        """Parse and check the first chunk of SCANDUMP. Raises ValueError."""
         require(len(data) > _HEADER.size, "the size")
         items, count, options, expansion = _HEADER.unpack_from(data)
         require(count < MAX_HALVINGS and len(data) == _HEADER.size + count * _LAYER.size, "the size")
@@ -93,6 +105,7 @@ class Header(NamedTuple):
         return cls(shapes, options, expansion).checked(items)
 
     def checked(self, items: int) -> Self:
+        """Return this header if its options are valid and its layers sum to `items`. Raises ValueError."""
         require(not self.options & ~ALL_OPTIONS and self.expansion <= UINT32_MAX, "an option")
         require(items == sum(shape.items for shape in self.shapes) < MAX_COUNT, "the number of items")
         return self
@@ -115,7 +128,7 @@ class BloomFilter(filter_loops.Bloom, Filter):
 
     @property
     def layers(self) -> list[filter_loops.Layer]:
-        """From the oldest on."""
+        """The layers, from the oldest on."""
         layers = [self.newest]
         while (older := layers[-1].older) is not None:
             layers.append(older)
@@ -138,12 +151,13 @@ class BloomFilter(filter_loops.Bloom, Filter):
         return not self.options & NONSCALING
 
     def is_ordinary(self) -> bool:
-        """Whether any item is quick. The number of hashes grows with each layer, so it bounds theirs too."""
+        """Whether an item takes little work. Each layer has more hashes, so few hashes mean few layers."""
         return self.newest.hashes <= ORDINARY_HASHES
 
     def next_shape(self) -> Shape | None:
         """Return the layer that a full filter needs, or None if there can be no such layer."""
-        capacity, error = self.newest.capacity * self.expansion, self.newest.error * TIGHTENING
+        capacity = self.newest.capacity * self.expansion
+        error = self.newest.error * TIGHTENING
         if not capacity or not error or len(self.layers) + 1 >= MAX_HALVINGS:
             return None
         return Shape.planned(capacity, error, self.options)
@@ -162,6 +176,7 @@ class BloomFilter(filter_loops.Bloom, Filter):
         return shapes
 
     def header(self) -> bytes:
+        """Return the first chunk of SCANDUMP, which `Header.parse` reads."""
         shapes = self._saved_shapes()
         items = sum(shape.items for shape in shapes)
         rows = (_LAYER.pack(*shape[:4], _bits_per_item(shape.error), *shape[4:]) for shape in shapes)
@@ -189,6 +204,7 @@ class BloomFilter(filter_loops.Bloom, Filter):
 
 
 def _load_layer(items: Items) -> Loading[filter_loops.Layer]:
+    """Read one layer as `BloomFilter.save` has yielded it. Raises ValueError if it is inconsistent."""
     capacity = yield from items.unsigned()
     error = yield from items.double()
     hashes = yield from items.unsigned()

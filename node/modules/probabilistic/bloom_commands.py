@@ -37,10 +37,15 @@ from shoal.node.modules.probabilistic.sketch import (
 )
 from shoal.plugin import OK, Call, CommandError, Reply, Status, require_float, require_integer
 
-PER_BIT, PER_UNCACHED_BIT, CACHED_BYTES = 16, 48, 4 << 20
-"""Units of work. A larger layer does not stay in the processor's caches."""
-ADDED, FULL = filter_loops.ADDED, filter_loops.FULL
-REPORTED_FILTER_BYTES, REPORTED_LAYER_BYTES = 32, 64
+PER_BIT = 16
+PER_UNCACHED_BIT = 48
+"""The units of work (see `sketch.py`) for one bit of a small layer, and of a large one."""
+CACHED_BYTES = 4 << 20
+"""A larger layer does not stay in the processor's caches."""
+ADDED = filter_loops.ADDED
+FULL = filter_loops.FULL
+REPORTED_FILTER_BYTES = 32
+REPORTED_LAYER_BYTES = 64
 """What BF.INFO adds to the size of the bits."""
 INFO_FIELDS = {
     b"CAPACITY": Status(b"Capacity"),
@@ -49,22 +54,27 @@ INFO_FIELDS = {
     b"ITEMS": Status(b"Number of items inserted"),
     b"EXPANSION": Status(b"Expansion rate"),
 }
-CANNOT_GROW, BAD_DATA = "ERR problem inserting into filter", "ERR received bad data"
+CANNOT_GROW = "ERR problem inserting into filter"
+BAD_DATA = "ERR received bad data"
 MAX_ERROR_RATE = 0.25
 """Redis 8 lowers a higher rate to this. Redis Stack does not."""
 
 
 class Plan:
-    """The options for a new filter."""
+    """The options for a new filter. They start as the defaults that the directives give."""
 
     def __init__(self, call: Call) -> None:
-        self.error, self.capacity = float(defaults.bf_error_rate(call)), defaults.bf_initial_size(call)
+        self.error = float(defaults.bf_error_rate(call))
+        self.capacity = defaults.bf_initial_size(call)
         self.expand_by(defaults.bf_expansion_factor(call))
 
     def expand_by(self, expansion: int) -> None:
-        self.scales, self.expansion = bool(expansion), expansion
+        """Set the factor by which each new layer grows. With 0, the filter does not scale."""
+        self.scales = bool(expansion)
+        self.expansion = expansion
 
     def build(self, call: Call) -> BloomFilter:
+        """Return an empty filter with one layer. Raises CommandError if it is too large."""
         options = UNROUNDED | filter_loops.LONG_HASHES | (0 if self.scales else NONSCALING)
         error = MAX_ERROR_RATE if self.error > MAX_ERROR_RATE and _caps_error_rate(call) else self.error
         error *= TIGHTENING if self.scales else 1
@@ -76,12 +86,16 @@ class Plan:
 
 
 def _caps_error_rate(call: Call) -> bool:
-    """Shoal propagates a filter's shape. So a replayed rate is from Redis, of an unknown version."""
+    """Whether to lower a high error rate to `MAX_ERROR_RATE`.
+
+    Shoal propagates a filter's shape. So a replayed rate is from Redis, of an unknown version.
+    """
     when = defaults.bf_cap_error_rate(call)
     return when == "always" or (when == "clients" and not call.is_replaying)
 
 
 def reserve(call: Call, key: bytes, error: bytes, capacity: bytes, *options: bytes) -> Reply:
+    """BF.RESERVE: create an empty filter. The options are EXPANSION and NONSCALING."""
     if len(options) > 3:
         raise wrong_count("bf.reserve")
     plan = Plan(call)
@@ -110,6 +124,7 @@ def reserve(call: Call, key: bytes, error: bytes, capacity: bytes, *options: byt
 
 
 def add(call: Call, key: bytes, item: bytes) -> Reply:
+    """BF.ADD: return whether the item is new. A missing or full filter takes the slow path of `_add_all`."""
     bloom = call.db.change_as(key, BloomFilter)
     if bloom is None or (outcome := bloom.add(item)) == FULL:
         (reply,) = _add_all(call, key, bloom or _create(call, key, Plan(call)), (item,))
@@ -125,6 +140,7 @@ def add(call: Call, key: bytes, item: bytes) -> Reply:
 
 
 def madd(call: Call, key: bytes, *items: bytes) -> Reply:
+    """BF.MADD: return whether each item is new. A few items that fit skip the checks of `_add_all`."""
     bloom = call.db.change_as(key, BloomFilter)
     if bloom is None or (replies := bloom.add_few(items, FEW_WRITES)) is None:
         return _add_all(call, key, bloom or _create(call, key, Plan(call)), items)
@@ -134,6 +150,7 @@ def madd(call: Call, key: bytes, *items: bytes) -> Reply:
 
 
 def insert(call: Call, key: bytes, *arguments: bytes) -> Reply:
+    """BF.INSERT: add items, and create a missing filter with the given options unless NOCREATE is set."""
     plan, items = _parse_insert(call, arguments)
     bloom = call.db.change_as(key, BloomFilter)
     if bloom is None:
@@ -144,13 +161,22 @@ def insert(call: Call, key: bytes, *arguments: bytes) -> Reply:
 
 
 def _parse_insert(call: Call, arguments: Sequence[bytes]) -> tuple[Plan | None, list[bytes]]:
-    """Redis reads only as many letters of a keyword as it needs. With NOCREATE, there is no plan."""
-    plan, creates, is_fixed, words = Plan(call), True, False, iter(arguments)
+    """Return the options for a new filter, or None with NOCREATE, and the words after ITEMS.
+
+    Redis reads only as many letters of a keyword as it needs.
+    """
+    plan = Plan(call)
+    creates = True
+    is_fixed = False
+    words = iter(arguments)
     for word in map(bytes.upper, words):
         if word.startswith(b"I"):
             break
         if word.startswith(b"N"):
-            creates, is_fixed = (False, is_fixed) if word[2:3] == b"C" else (creates, True)
+            if word[2:3] == b"C":  # NOCREATE
+                creates = False
+            else:  # NONSCALING
+                is_fixed = True
         elif not word.startswith((b"C", b"E")):
             raise CommandError(UNKNOWN_ARGUMENT)
         elif (operand := next(words, None)) is None:
@@ -180,19 +206,25 @@ def _work_per_bit(bloom: BloomFilter) -> int:
 
 
 def _work_of_adding(bloom: BloomFilter, item: bytes) -> int:
+    """Return the units of work for looking an item up and, if it is absent, for setting its bits."""
     is_present, bits = bloom.look_up(item)
     return _work_per_bit(bloom) * (bits if is_present else bits + bloom.newest.hashes)
 
 
 def _add_all(call: Call, key: bytes, bloom: BloomFilter, items: Sequence[bytes]) -> list[Reply]:
-    """Replicas get only the added items, so they add no layer that was refused here."""
+    """Add items, with new layers as needed, and return for each whether it is new, or an error.
+
+    The replies end early once a filter that does not scale is full. Replicas get only the added items, so
+    they add no layer that was refused here.
+    """
     if error := lacks_memory(call, bloom.newest, len(items) * bloom.newest.hashes):
         raise error
     replies: list[Reply] = []
     added = []
-    left, is_ordinary = work_allowed(call, len(items)), bloom.is_ordinary()
+    work_left = work_allowed(call, len(items))
+    is_ordinary = bloom.is_ordinary()
     for item in items:
-        if not is_ordinary and (left := left - _work_of_adding(bloom, item)) < 0:
+        if not is_ordinary and (work_left := work_left - _work_of_adding(bloom, item)) < 0:
             replies += [CommandError(TOO_MUCH_WORK)] * (len(items) - len(replies))
             break
         outcome = bloom.add(item)
@@ -200,10 +232,11 @@ def _add_all(call: Call, key: bytes, bloom: BloomFilter, items: Sequence[bytes])
             if not bloom.scales:
                 replies.append(CommandError("ERR non scaling filter is full"))
                 break
-            if error := error or _grow(call, key, bloom, len(items) - len(replies)):
+            if error := error or _grow(call, key, bloom, len(items) - len(replies)):  # one failure is final
                 replies.append(error)
                 continue
-            outcome, is_ordinary = bloom.add(item), bloom.is_ordinary()
+            outcome = bloom.add(item)
+            is_ordinary = bloom.is_ordinary()
         replies.append(outcome == ADDED)
         if outcome == ADDED:
             added.append(item)
@@ -215,6 +248,7 @@ def _add_all(call: Call, key: bytes, bloom: BloomFilter, items: Sequence[bytes])
 
 
 def _grow(call: Call, key: bytes, bloom: BloomFilter, items: int) -> CommandError | None:
+    """Add a layer to a full filter, or return why it cannot grow. The command has `items` left to add."""
     if (shape := bloom.next_shape()) is None:
         return CommandError(CANNOT_GROW)
     if error := refusal(call, shape.size, MAX_FILTER_BYTES, CANNOT_GROW, bloom.size):
@@ -227,18 +261,20 @@ def _grow(call: Call, key: bytes, bloom: BloomFilter, items: int) -> CommandErro
 
 
 def exists(call: Call, key: bytes, item: bytes) -> Reply:
-    """As in Redis, a key of another type counts as empty."""
+    """BF.EXISTS: whether the filter may have the item. As in Redis, a key of another type counts as empty."""
     value = call.db.read(key)
     return type(value) is BloomFilter and value.contains(item)
 
 
 def mexists(call: Call, key: bytes, *items: bytes) -> Reply:
+    """BF.MEXISTS: look up each item. In a filter with very many hashes, the work is limited."""
     value = call.db.read(key)
     if type(value) is not BloomFilter:
         return [False] * len(items)
     if value.is_ordinary():
         return list(map(value.contains, items))
-    budget, replies = budget_for(call, len(items)), list[Reply]()
+    budget = budget_for(call, len(items))
+    replies = list[Reply]()
     for is_present, bits in map(value.look_up, items):
         budget.spend(_work_per_bit(value) * bits)
         replies.append(is_present)
@@ -257,6 +293,7 @@ def _existing(call: Call, key: bytes) -> BloomFilter:
 
 
 def info(call: Call, key: bytes, *wanted: bytes) -> Reply:
+    """BF.INFO: return all fields, or the one that is wanted."""
     if len(wanted) > 1:
         raise wrong_count("bf.info")
     bloom = _existing(call, key)
@@ -281,6 +318,7 @@ def info(call: Call, key: bytes, *wanted: bytes) -> Reply:
 
 
 def debug(call: Call, key: bytes) -> Reply:
+    """BF.DEBUG: return the number of items, and a line for each layer."""
     bloom = _existing(call, key)
     width = 64 if bloom.options & filter_loops.LONG_HASHES else 32
     lines = (
@@ -292,6 +330,7 @@ def debug(call: Call, key: bytes) -> Reply:
 
 
 def scandump(call: Call, key: bytes, iterator: bytes) -> Reply:
+    """BF.SCANDUMP: return the next cursor and a chunk. Cursor 0 gets the header, and marks the end."""
     bloom = _existing(call, key)
     cursor = require_integer(iterator, "Second argument must be numeric")
     if cursor == 0:
@@ -301,6 +340,7 @@ def scandump(call: Call, key: bytes, iterator: bytes) -> Reply:
 
 
 def loadchunk(call: Call, key: bytes, iterator: bytes, data: bytes) -> Reply:
+    """BF.LOADCHUNK: create a filter from its header, or write the chunk that ends at the cursor."""
     cursor = require_integer(iterator, "ERR Second argument must be numeric")
     bloom = call.db.change_as(key, BloomFilter)
     if bloom is None:

@@ -20,12 +20,14 @@ _OVERHEAD_BYTES = 400
 _NO_NUMBERS = array("d")
 _LARGEST = sys.float_info.max
 _TWO_PI = 6.283185307179586
-_NAN, _INFINITY = float("nan"), float("inf")
+_NAN = float("nan")
+_INFINITY = float("inf")
 _MAX_QUICKSORT = 6144
 """Quicksort can take quadratic time. This is enough for a compression of 1,000."""
 
 
 def capacity_for(compression: int) -> int:
+    """Return how many centroids a digest has room for, as in Redis."""
     return 6 * compression + 10
 
 
@@ -63,7 +65,10 @@ class Centroids:
 
 
 class Digest:
-    """The observations of a t-digest. `t_digest.py` explains its `view`."""
+    """The observations of a t-digest.
+
+    `view` caches the compressed centroids for reads, which must not change `centroids` (see `t_digest.py`).
+    """
 
     __slots__ = ("centroids", "compression", "maximum", "minimum", "view")
 
@@ -75,11 +80,12 @@ class Digest:
         self.view: Centroids | None = None
 
     def memory_bytes(self) -> int:
-        """It includes room for a view, since a read is not counted."""
+        """Return the digest's memory. It includes room for a view, since a read causes no recount."""
         count = len(self.centroids.means)
         return _OVERHEAD_BYTES + CENTROID_BYTES * (count + min(count, self.compression))
 
     def viewed(self) -> Centroids:
+        """Return the compressed centroids, and keep them as the view. `centroids` stays as it is."""
         if self.view is None:
             self.view = self.centroids.compressed(self.compression)
         return self.view
@@ -88,6 +94,7 @@ class Digest:
         return Estimates(self)
 
     def compress(self) -> None:
+        """Replace the centroids with their compressed form."""
         self.centroids = self.viewed()
         self.view = None
 
@@ -122,6 +129,7 @@ class Digest:
             self._extend_range(value)
 
     def _extend_range(self, value: float) -> None:
+        """Widen `minimum` and `maximum` to include a value."""
         if not self.minimum <= value <= self.maximum:
             self.minimum = min(self.minimum, value)
             self.maximum = max(self.maximum, value)
@@ -149,33 +157,46 @@ def _sorted(means: array[float], weights: array[float]) -> tuple[array[float], a
 def _merge_neighbors(
     means: array[float], weights: array[float], count: int, total: float, compression: float
 ) -> int:
-    """Merge in place, and return the new count. A centroid may weigh the less, the nearer it is to an end."""
+    """Merge sorted centroids in place, and return their new count.
+
+    A centroid joins the one before it if their joint weight is within the limit, which is proportional to
+    q * (1 - q) at both of their outer quantiles. So centroids near the ends stay small.
+    """
     scale = compression / (_TWO_PI * total * math.log(total))
-    last, before = 0, 0.0
+    last = 0  # the centroid that is being built
+    before = 0.0  # the weight before it
     for index in range(1, count):
-        mean, weight, last_mean, last_weight = means[index], weights[index], means[last], weights[last]
+        mean = means[index]
+        weight = weights[index]
+        last_mean = means[last]
+        last_weight = weights[last]
         joint = last_weight + weight
-        low, high = before / total, (before + joint) / total
+        low = before / total
+        high = (before + joint) / total
         shift = (mean - last_mean) * weight / joint
         if joint * scale <= low * (1 - low) and joint * scale <= high * (1 - high):
             if math.isinf(shift):
                 shift = (mean / joint - last_mean / joint) * weight
-            means[last], weights[last] = min(last_mean + shift, mean), joint
+            means[last] = min(last_mean + shift, mean)
+            weights[last] = joint
         else:
             before += last_weight
             last += 1
-            means[last], weights[last] = mean, weight
+            means[last] = mean
+            weights[last] = weight
     return last + 1
 
 
 def _quicksort(means: array[float], weights: array[float], first: int, last: int, floor: float) -> None:
-    """The order of equal means decides which are merged. With these pivots, it is the same as in Redis.
+    """Sort the centroids from `first` to `last` by their means, in place.
 
-    No mean of the range is below `floor`. So equal means need no scan.
+    The order of equal means decides which are merged. With these pivots, it is the same as in Redis. No mean
+    of the range is below `floor`, so a pivot that equals it needs no scan.
     """
     while last - first > 1:
         _swap(means, weights, (first + last) >> 1, last)
-        pivot, border = means[last], first
+        pivot = means[last]
+        border = first
         for index in range(first, last if pivot > floor else first):
             mean = means[index]
             if mean < pivot:
@@ -184,7 +205,8 @@ def _quicksort(means: array[float], weights: array[float], first: int, last: int
         _swap(means, weights, border, last)
         if border - first < last - border:  # only the smaller side needs the stack
             _quicksort(means, weights, first, border - 1, floor)
-            first, floor = border + 1, pivot
+            first = border + 1
+            floor = pivot
         else:
             _quicksort(means, weights, border + 1, last, pivot)
             last = border - 1
@@ -201,7 +223,7 @@ def _swap(means: array[float], weights: array[float], one: int, other: int) -> N
 
 
 def _share(value: float, low: float, high: float) -> float:
-    """How far a value is on the way from `low` to `high`."""
+    """Return how far a value is on the way from `low` to `high`, from 0 to 1. Halving avoids an overflow."""
     if math.isinf(high - low):
         return (value / 2 - low / 2) / (high / 2 - low / 2)
     return (value - low) / (high - low)
@@ -223,6 +245,7 @@ class Estimates:
         self._is_loaded = False
 
     def _load(self) -> None:
+        """Fetch the digest's view, and compute the running sums of its weights."""
         view = self._digest.viewed()
         self._means: array[float] = view.means
         self._weights: array[float] = view.weights
@@ -232,17 +255,22 @@ class Estimates:
         sums = array_casts.doubles(self._before)
         total = 0.0
         for index in range(len(self._before)):
-            sums[index], total = total, total + sums[index]
+            sums[index], total = total, total + sums[index]  # each weight gives way to the sum before it
         self._is_loaded = True
 
     def _center(self, index: int) -> float:
-        before, weight = self._before[index], self._weights[index]
+        """Return the weight up to the middle of a centroid, which is the position of its mean."""
+        before = self._before[index]
+        weight = self._weights[index]
         return before + weight / 2
 
     def quantile(self, fraction: float) -> float:
+        """Estimate the value below which this fraction of the observations lies."""
         if not self._is_loaded:
             self._load()
-        means, count, position = self._means, len(self._means), fraction * self._total
+        means = self._means
+        count = len(self._means)
+        position = fraction * self._total
         if count < 2:
             return means[0] if count else _NAN
         if position < 1:
@@ -250,7 +278,8 @@ class Estimates:
         weight = self._weights[0]
         if position < weight / 2:  # one of its observations is the minimum
             return self._minimum + (position - 1) / (weight / 2 - 1) * (means[0] - self._minimum)
-        rest, weight = self._total - position, self._weights[-1]
+        rest = self._total - position
+        weight = self._weights[-1]
         if rest < 1 or (rest == 1 and weight > 1):
             return self._maximum
         if rest <= weight / 2:
@@ -260,8 +289,11 @@ class Estimates:
         return self._between(right - 1, right, position)
 
     def _between(self, left: int, right: int, position: float) -> float:
-        low, high = self._means[left], self._means[right]
-        passed, ahead = position - self._center(left), self._center(right) - position
+        """Interpolate the value at a position between the centers of two neighboring centroids."""
+        low = self._means[left]
+        high = self._means[right]
+        passed = position - self._center(left)
+        ahead = self._center(right) - position
         if self._weights[left] == 1:
             if passed < 0.5:
                 return low
@@ -276,7 +308,9 @@ class Estimates:
         """Return the fraction of the observations that are smaller, plus half of the equal ones."""
         if not self._is_loaded:
             self._load()
-        means, weights, total = self._means, self._weights, self._total
+        means = self._means
+        weights = self._weights
+        total = self._total
         if not means:
             return _NAN
         if not self._minimum <= value <= self._maximum:
@@ -287,7 +321,8 @@ class Estimates:
             return _tail(_share(value, self._minimum, means[0]), weights[0]) / total
         if value > means[-1]:
             return 1 - _tail(1 - _share(value, means[-1], self._maximum), weights[-1]) / total
-        first, end = bisect_left(means, value), bisect_right(means, value)
+        first = bisect_left(means, value)
+        end = bisect_right(means, value)
         if first == end:
             return self._weight_below(first - 1, first, value) / total
         if first == len(means) - 1:
@@ -295,14 +330,19 @@ class Estimates:
         return (self._before[first] + self._before[end]) / 2 / total
 
     def _weight_below(self, left: int, right: int, value: float) -> float:
-        low, high = self._means[left], self._means[right]
+        """Interpolate the weight below a value that lies between the means of two neighboring centroids."""
+        low = self._means[left]
+        high = self._means[right]
         start = self._center(left) + (0.5 if self._weights[left] == 1 else 0.0)
         span = self._center(right) - (0.5 if self._weights[right] == 1 else 0.0) - start
         step = span * (value - low) / (high - low)
         return start + (step if 0 < step < _INFINITY else span * _share(value, low, high))
 
     def rank(self, value: float, is_reversed: bool) -> int:
-        """Return -1 for a value before the first observation, and -2 if there is none."""
+        """Estimate how many observations are smaller than a value, or larger if `is_reversed`.
+
+        Returns -1 for a value before the first observation in that order, and -2 if there is none.
+        """
         total = int(self._total)
         if not total:
             return -2
@@ -314,6 +354,7 @@ class Estimates:
         return total - whole - (fraction >= 0.5) if is_reversed else whole + (fraction > 0.5)
 
     def by_rank(self, rank: int, is_reversed: bool) -> float:
+        """Estimate the observation of this rank, counted from 0. Beyond the last one, it is infinite."""
         if not self._total:
             return _NAN
         if rank == 0:
@@ -323,18 +364,24 @@ class Estimates:
         return self.quantile((self._total - rank - 1 if is_reversed else rank) / self._total)
 
     def trimmed_mean(self, low: float, high: float) -> float:
+        """Estimate the mean of the observations between the quantiles `low` and `high`."""
         if not self._is_loaded:
             self._load()
         if len(self._means) == 1:
             return self._means[0]
-        start, end = math.floor(self._total * low), math.ceil(self._total * high)
+        start = math.floor(self._total * low)
+        end = math.ceil(self._total * high)
         total = count = before = 0.0
         for index in range(len(self._means)):
             if before >= end:
                 break
-            mean, weight = self._means[index], self._weights[index]
+            mean = self._means[index]
+            weight = self._weights[index]
+            # The part of this centroid's weight that lies between `start` and `end`.
             kept = min(end - before, weight - min(max(start - before, 0.0), weight))
-            total, count, before = total + mean * kept, count + kept, before + weight
+            total += mean * kept
+            count += kept
+            before += weight
         return total / count if count else _NAN
 
 

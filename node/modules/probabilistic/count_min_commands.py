@@ -19,8 +19,9 @@ from shoal.node.modules.probabilistic.sketch import (
 )
 from shoal.plugin import OK, Call, CommandError, Reply, require_float, require_integer
 
-PER_ROW, PER_MERGED_COUNTER = 25, 8
-"""Units of work."""
+PER_ROW = 25
+PER_MERGED_COUNTER = 8
+"""Units of work (see `sketch.py`)."""
 _LOG_OF_HALF = array("f", [math.log10(0.5)])[0]
 
 
@@ -53,6 +54,7 @@ def initbydim(call: Call, key: bytes, width: bytes, depth: bytes) -> Reply:
 
 
 def initbyprob(call: Call, key: bytes, error: bytes, probability: bytes) -> Reply:
+    """CMS.INITBYPROB: create a sketch of width 2 / error and depth log2(1 / probability), rounded up."""
     _require_new(call, key)
     width = 2 / _fraction(error, "CMS: invalid overestimation value")
     chance = _single(_fraction(probability, "CMS: invalid prob value"))
@@ -66,6 +68,7 @@ def _single(number: float) -> float:
 
 
 def _create(call: Call, key: bytes, width: int, depth: int) -> Reply:
+    """Store an empty sketch if there is room for it. Replicas get its dimensions."""
     if not 0 < width * depth <= INT64_MAX:
         raise CommandError("CMS: invalid init arguments")
     size = COUNTER_BYTES * width * depth
@@ -78,10 +81,12 @@ def _create(call: Call, key: bytes, width: int, depth: int) -> Reply:
 
 
 def incrby(call: Call, key: bytes, *pairs: bytes) -> Reply:
+    """CMS.INCRBY: return each item's new count, or an error for one that has reached the maximum."""
     if len(pairs) % 2:
         raise wrong_count("cms.incrby")
     sketch = _existing(call.db.change_as(key, CountMinSketch))
-    items, amounts = pairs[::2], [*map(_amount, pairs[1::2])]
+    items = pairs[::2]
+    amounts = [*map(_amount, pairs[1::2])]
     require_work(call, items, PER_ROW * sketch.depth, sketch.depth)
     counts = [*map(sketch.add, items, amounts)]
     call.db.changed_in_place(key, "cms.incrby")
@@ -103,6 +108,7 @@ def query(call: Call, key: bytes, *items: bytes) -> Reply:
 
 
 def merge(call: Call, key: bytes, numkeys: bytes, *arguments: bytes) -> Reply:
+    """CMS.MERGE: set an existing sketch to the weighted sum of sketches of the same dimensions."""
     sketch = _existing(call.db.change_as(key, CountMinSketch))
     if (count := require_integer(numkeys, "CMS: invalid numkeys")) < 1:
         raise CommandError("CMS: Number of keys must be positive")
@@ -111,7 +117,9 @@ def merge(call: Call, key: bytes, numkeys: bytes, *arguments: bytes) -> Reply:
         raise CommandError("CMS: wrong number of keys")
     if at is not None and (at != count or len(arguments) != 2 * count + 1):
         raise CommandError("CMS: wrong number of keys/weights")
-    blocks, weights, total = [], [], 0
+    blocks = []
+    weights = []
+    total = 0
     for name, weight in zip(arguments[:count], arguments[count + 1 :] or [b"1"] * count, strict=True):
         weights.append(require_integer(weight, "CMS: invalid weight value"))
         source = _existing(call.db.read_as(name, CountMinSketch))
@@ -119,7 +127,7 @@ def merge(call: Call, key: bytes, numkeys: bytes, *arguments: bytes) -> Reply:
             raise CommandError("CMS: width/depth is not equal")
         blocks.append(source.counters)
         total += source.total * weights[-1]
-    if repeats := len(blocks) - len(set(blocks)):
+    if repeats := len(blocks) - len(set(blocks)):  # only repeated sources can take more work than their data
         budget_for(call, count).spend(repeats * PER_MERGED_COUNTER * sketch.width * sketch.depth)
     if not 0 <= total <= INT64_MAX or not sketch.set_to_sum(blocks, weights):
         raise CommandError("CMS: MERGE overflow")
@@ -130,5 +138,5 @@ def merge(call: Call, key: bytes, numkeys: bytes, *arguments: bytes) -> Reply:
 
 def info(call: Call, key: bytes) -> Reply:
     sketch = _existing(call.db.read_as(key, CountMinSketch))
-    total = sketch.total if sketch.total <= INT64_MAX else sketch.total - (1 << 64)
+    total = sketch.total if sketch.total <= INT64_MAX else sketch.total - (1 << 64)  # as a signed number
     return as_info({"width": sketch.width, "depth": sketch.depth, "count": total})

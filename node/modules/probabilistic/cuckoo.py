@@ -17,13 +17,16 @@ from shoal.node.modules.probabilistic.sketch import (
 )
 from shoal.plugin import Item, Items, Loading, data_type
 
-MAX_BUCKET_SIZE, MAX_ITERATIONS, MAX_EXPANSION, MAX_TABLES = 255, 65535, 32768, 65535
+MAX_BUCKET_SIZE = 255
+MAX_ITERATIONS = 65535
+MAX_EXPANSION = 32768
+MAX_TABLES = 65535
 
 _HEADER = Struct("<QQQQHHH")
 
 
 def next_power_of_two(number: int) -> int:
-    """It leaves 0 as it is."""
+    """Round up to a power of two. 0 stays 0."""
     return number and 1 << (number - 1).bit_length()
 
 
@@ -32,6 +35,7 @@ class Header(NamedTuple):
 
     items: int
     buckets: int
+    """The number of buckets in the first table. Each further one has `expansion` times as many."""
     deletes: int
     tables: int
     bucket_size: int
@@ -43,7 +47,10 @@ class Header(NamedTuple):
         return cls(*_HEADER.unpack(data)) if len(data) == _HEADER.size else None
 
     def checked(self) -> Self:
-        """Only with a power of two does a fingerprint's other bucket lead back to the first."""
+        """Return this header if it is valid. Raises ValueError, since clients can send any.
+
+        Only with a power of two of buckets does a fingerprint's other bucket lead back to the first.
+        """
         require(self.items < MAX_COUNT and self.deletes < MAX_COUNT, "the number of items")
         require(0 < self.buckets == next_power_of_two(self.buckets), "the number of buckets")
         require(0 < self.bucket_size <= MAX_BUCKET_SIZE, "the bucket size")
@@ -57,10 +64,11 @@ class Header(NamedTuple):
 
     @property
     def size(self) -> int:
-        """With about what each table needs besides its buckets, since a short header can ask for many."""
+        """The filter's memory. It includes an overhead per table, since a short header can ask for many."""
         return sum(self.buckets_by_table()) * self.bucket_size + 200 * (self.tables - 1)
 
     def build(self, tables: Sequence[filter_loops.Table] = ()) -> CuckooFilter:
+        """Return a filter with these tables, or with empty ones."""
         tables = tables or [
             filter_loops.Table(buckets, self.bucket_size) for buckets in self.buckets_by_table()
         ]
@@ -77,6 +85,7 @@ class CuckooFilter(filter_loops.Cuckoo, Filter):
         return self.tables
 
     def describe(self) -> Header:
+        """Return the filter's header, with its counters capped so that it can be loaded again."""
         first = self.tables[0]
         sizes = len(self.tables), first.bucket_size
         items = min(self.items, MAX_COUNT - 1)
@@ -84,9 +93,11 @@ class CuckooFilter(filter_loops.Cuckoo, Filter):
         return Header(items, first.buckets, deletes, *sizes, self.max_iterations, self.expansion)
 
     def work_per_item(self) -> int:
+        """Return the units of work (see `sketch.py`) for searching an item's buckets in all tables."""
         return len(self.tables) * (30 + 14 * self.tables[0].bucket_size)
 
     def work_if_full(self) -> int:
+        """Return the further work of an insertion that moves fingerprints, but finds no free bucket."""
         return self.max_iterations * (50 + 7 * self.tables[0].bucket_size)
 
     def copied(self) -> CuckooFilter:

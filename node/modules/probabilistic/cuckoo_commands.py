@@ -36,17 +36,22 @@ from shoal.node.modules.probabilistic.sketch import (
 )
 from shoal.plugin import OK, Call, CommandError, Reply, require_integer
 
-ADDED, PRESENT, FULL = filter_loops.ADDED, filter_loops.PRESENT, filter_loops.FULL
-REPORTED_FILTER_BYTES, REPORTED_TABLE_BYTES = 40, 16
+ADDED = filter_loops.ADDED
+PRESENT = filter_loops.PRESENT
+FULL = filter_loops.FULL
+REPORTED_FILTER_BYTES = 40
+REPORTED_TABLE_BYTES = 16
 """What CF.INFO adds to the size of the buckets."""
 TABLES_IN_ONE_COMMAND = 1024
 """As in Redis, `cf-max-expansions` is checked before a command. This bounds what one command can add."""
 
 TOO_SMALL = "Capacity must be at least (BucketSize * 2)"
-TOO_MANY_TABLES, BAD_POSITION = "Maximum expansions reached", "Invalid position"
+TOO_MANY_TABLES = "Maximum expansions reached"
+BAD_POSITION = "Invalid position"
 
 
 def reserve(call: Call, key: bytes, capacity: bytes, *options: bytes) -> Reply:
+    """CF.RESERVE: create an empty filter. The directives are the defaults of its options."""
     if len(options) % 2:
         raise wrong_count("cf.reserve")
     wanted = require_integer(capacity, "Bad capacity")
@@ -62,6 +67,7 @@ def reserve(call: Call, key: bytes, capacity: bytes, *options: bytes) -> Reply:
 
 
 def _option(options: Sequence[bytes], name: str, default: int, least: int, most: int) -> int:
+    """Return the integer after the keyword `name`, which must be in the range, or else the default."""
     if not options or (at := position_of(name.encode(), options)) is None:
         return default
     number = require_integer(b"".join(options[at + 1 : at + 2]), f"Couldn't parse {name}")
@@ -71,6 +77,7 @@ def _option(options: Sequence[bytes], name: str, default: int, least: int, most:
 
 
 def _build(call: Call, capacity: int, bucket_size: int, iterations: int, expansion: int) -> CuckooFilter:
+    """Return an empty filter with one table. Its buckets and its expansion are rounded to powers of two."""
     buckets = next_power_of_two(max(capacity // bucket_size, 1))
     require_room(call, buckets * bucket_size, MAX_FILTER_BYTES, TOO_LARGE)
     table = filter_loops.Table(buckets, bucket_size)
@@ -86,6 +93,10 @@ def addnx(call: Call, key: bytes, item: bytes) -> Reply:
 
 
 def _add_one(call: Call, key: bytes, item: bytes, *, is_unique: bool) -> Reply:
+    """Run CF.ADD or, with `is_unique`, CF.ADDNX. Returns whether the item was added.
+
+    An item that fits in an existing filter skips the checks of `_add_all`.
+    """
     cuckoo = call.db.change_as(key, CuckooFilter)
     if cuckoo is not None and len(cuckoo.tables) < defaults.cf_max_expansions(call):
         if is_unique and cuckoo.count(item):
@@ -121,8 +132,13 @@ def _replies(outcomes: list[int | CommandError], reply_for: dict[int, int]) -> R
 
 
 def _parse_insert(call: Call, name: str, arguments: Sequence[bytes]) -> tuple[int | None, list[bytes]]:
-    """Redis reads only the first letter of a keyword. With NOCREATE, there is no capacity."""
-    capacity, creates, words = defaults.cf_initial_size(call), True, iter(arguments)
+    """Return the capacity for a new filter, or None with NOCREATE, and the words after ITEMS.
+
+    Redis reads only the first letter of a keyword.
+    """
+    capacity = defaults.cf_initial_size(call)
+    creates = True
+    words = iter(arguments)
     for word in words:
         letter = word[:1].upper()
         if letter == b"I":
@@ -158,22 +174,28 @@ def _opened(call: Call, key: bytes, cuckoo: CuckooFilter | None, capacity: int |
 def _add_all(
     call: Call, key: bytes, cuckoo: CuckooFilter, items: Sequence[bytes], is_unique: bool
 ) -> list[int | CommandError]:
-    """Replicas get only the added items, so they add no table that was refused here."""
+    """Add items, with new tables as needed, and return for each ADDED, PRESENT, FULL or an error.
+
+    `is_unique` skips those that the filter may have. Replicas get only the added items, so they add no table
+    that was refused here.
+    """
     if error := lacks_memory(call, cuckoo.tables[-1], len(items)):
         raise error
     outcomes: list[int | CommandError] = []
     added = []
-    left, work = work_allowed(call, len(items)), cuckoo.work_per_item()
+    work_left = work_allowed(call, len(items))
+    work = cuckoo.work_per_item()
     for item in items:
-        if (left := left - work) < 0:
+        if (work_left := work_left - work) < 0:
             outcomes += [CommandError(TOO_MUCH_WORK)] * (len(items) - len(outcomes))
             break
         outcome: int | CommandError = PRESENT if is_unique and cuckoo.count(item) else cuckoo.add(item)
         if outcome == FULL:
-            left -= cuckoo.work_if_full()
+            work_left -= cuckoo.work_if_full()
             if cuckoo.expansion:
                 error = error or _grow(call, key, cuckoo, len(items) - len(outcomes))
-                outcome, work = error or cuckoo.add(item), cuckoo.work_per_item()
+                outcome = error or cuckoo.add(item)
+                work = cuckoo.work_per_item()
         outcomes.append(outcome)
         if outcome == ADDED:
             added.append(item)
@@ -185,6 +207,7 @@ def _add_all(
 
 
 def _grow(call: Call, key: bytes, cuckoo: CuckooFilter, items: int) -> CommandError | None:
+    """Add a table to a full filter, or return why it cannot grow. The command has `items` left to add."""
     limit = MAX_TABLES if call.is_replaying else max(defaults.cf_max_expansions(call), TABLES_IN_ONE_COMMAND)
     if len(cuckoo.tables) >= min(limit, MAX_TABLES):
         return CommandError(TOO_MANY_TABLES)
@@ -200,7 +223,7 @@ def _grow(call: Call, key: bytes, cuckoo: CuckooFilter, items: int) -> CommandEr
 
 
 def count(call: Call, key: bytes, item: bytes) -> int:
-    """As in Redis, a key of another type counts as empty."""
+    """CF.COUNT: estimate how often the item was added. As in Redis, a key of another type counts as empty."""
     value = call.db.read(key)
     return value.count(item) if type(value) is CuckooFilter else 0
 
@@ -218,6 +241,7 @@ def mexists(call: Call, key: bytes, *items: bytes) -> Reply:
 
 
 def _to_change(call: Call, key: bytes, missing: str) -> CuckooFilter:
+    """Return the filter to modify. Raises the error `missing` if the key has none."""
     try:
         cuckoo = call.db.change_as(key, CuckooFilter)
     except CommandError:  # Redis has the same reply for another type
@@ -272,6 +296,7 @@ def debug(call: Call, key: bytes) -> Reply:
 
 
 def scandump(call: Call, key: bytes, iterator: bytes) -> Reply:
+    """CF.SCANDUMP: return the next cursor and a chunk. Cursor 0 gets the header, if there are items."""
     if (cursor := require_integer(iterator, BAD_POSITION)) < 0:
         raise CommandError(BAD_POSITION)
     cuckoo = _existing(call, key)
@@ -284,6 +309,7 @@ def scandump(call: Call, key: bytes, iterator: bytes) -> Reply:
 
 
 def loadchunk(call: Call, key: bytes, iterator: bytes, data: bytes) -> Reply:
+    """CF.LOADCHUNK: create a filter from its header, or write the chunk that ends at the cursor."""
     if not (cursor := require_integer(iterator, BAD_POSITION)):
         raise CommandError(BAD_POSITION)
     cuckoo = call.db.change_as(key, CuckooFilter)
@@ -303,6 +329,7 @@ def loadchunk(call: Call, key: bytes, iterator: bytes, data: bytes) -> Reply:
 
 
 def _from_header(call: Call, data: bytes) -> CuckooFilter:
+    """Return an empty filter for the first chunk of SCANDUMP. Raises CommandError if it is refused."""
     if (header := Header.parse(data)) is None:
         raise CommandError("Invalid header")
     try:

@@ -52,8 +52,10 @@ cf_max_iterations = directive("cf-max-iterations", Integer(20, 1, 65535))
 cf_expansion_factor = directive("cf-expansion-factor", Integer(1, 0, 32768))
 cf_max_expansions = directive("cf-max-expansions", Integer(32, 1, 65536))
 
-READ, WRITE = Flag.READONLY, Flag.WRITE | Flag.DENYOOM
-FAST_READ, FAST_WRITE = READ | Flag.FAST, WRITE | Flag.FAST
+READ = Flag.READONLY
+WRITE = Flag.WRITE | Flag.DENYOOM
+FAST_READ = READ | Flag.FAST
+FAST_WRITE = WRITE | Flag.FAST
 
 FAMILIES = {
     # the ACL category, and the version of the module that added the type
@@ -73,6 +75,7 @@ MERGED_KEYS = (*WRITTEN_KEY, counted_keys(KeyUse.RO | KeyUse.ACCESS, count_at=2)
 def _declare(
     name: str, arity: int, flags: Flag, function: str, complexity: str, summary: str, *arguments: Arg
 ) -> None:
+    """Register a command whose handler is `function`, given as `file.name`. Its key precedes `arguments`."""
     family, _, action = name.partition(".")
     category, since = FAMILIES[family]
     module, _, handler = function.partition(".")
@@ -94,14 +97,21 @@ def _option(name: str, kind: str = "integer") -> Arg:
     return Arg(name.lower(), kind, token=name, optional=True)
 
 
-ITEM, ITEMS = Arg("item"), Arg("item", multiple=True)
-LISTED_ITEMS, NOCREATE = Arg("item", token="ITEMS", multiple=True), token("NOCREATE", optional=True)
-CAPACITY, CURSOR, DATA = Arg("capacity", "integer"), Arg("iterator", "integer"), Arg("data")
-EXPANSION, NONSCALING = _option("EXPANSION"), token("NONSCALING", optional=True)
-WIDTH, DEPTH = Arg("width", "integer"), Arg("depth", "integer")
+ITEM = Arg("item")
+ITEMS = Arg("item", multiple=True)
+LISTED_ITEMS = Arg("item", token="ITEMS", multiple=True)
+NOCREATE = token("NOCREATE", optional=True)
+CAPACITY = Arg("capacity", "integer")
+CURSOR = Arg("iterator", "integer")
+DATA = Arg("data")
+EXPANSION = _option("EXPANSION")
+NONSCALING = token("NONSCALING", optional=True)
+WIDTH = Arg("width", "integer")
+DEPTH = Arg("depth", "integer")
 INCREMENTS = block("items", ITEM, Arg("increment", "integer"), multiple=True)
 SOURCES = Arg("numkeys", "integer"), key_arg("source", spec=1, multiple=True)
-VALUES, RANKS = Arg("value", "double", multiple=True), Arg("rank", "integer", multiple=True)
+VALUES = Arg("value", "double", multiple=True)
+RANKS = Arg("rank", "integer", multiple=True)
 FIELD = one_of("field", *map(token, ("CAPACITY", "SIZE", "FILTERS", "ITEMS", "EXPANSION")), optional=True)
 
 ONE = "O(1)"

@@ -18,16 +18,20 @@ DUMP_CHUNK_BYTES = 16 << 20
 MIN_GAP_BYTES = 1024
 """A shorter run of zeros is cheaper to send than another command."""
 PROBED_BYTES = 64 << 20
+"""A larger block checks that the system has memory before many writes, and leaves this much spare."""
 FEW_WRITES = PROBED_BYTES // block_loops.PAGE_BYTES
 """Up to this number, writes need no check of the memory, and are never too much work."""
 NO_MEMORY = "OOM the system has no memory for these items"
 
-NOT_FOUND, EXISTS = "ERR not found", "ERR item exists"
+NOT_FOUND = "ERR not found"
+EXISTS = "ERR item exists"
 TOO_LARGE = "ERR Insufficient memory to create filter"
 UNKNOWN_ARGUMENT = "Unknown argument received"
 
 
 class Filter(Sketch):
+    """The base of Bloom and cuckoo filters. `load_command` is the type's LOADCHUNK."""
+
     __slots__ = ()
 
     load_command: ClassVar[bytes]
@@ -43,6 +47,7 @@ class Filter(Sketch):
         return size
 
     def locate(self, cursor: int) -> tuple[block_loops.Block, int] | None:
+        """Return the block that has the byte at a cursor and its position there, or None if it is outside."""
         at = cursor - 1
         for block in self.blocks():
             if 0 <= at < block.size:
@@ -51,13 +56,15 @@ class Filter(Sketch):
         return None
 
     def chunk_at(self, cursor: int) -> bytes:
-        """It is empty after the end."""
+        """Return the chunk that starts at a cursor, from one block. It is empty after the end."""
         place = self.locate(cursor)
         return b"" if place is None else place[0].read(place[1], DUMP_CHUNK_BYTES)
 
     def commands(self, key: bytes) -> Iterator[tuple[bytes, ...]]:
+        """Yield the LOADCHUNKs that rebuild the filter: the header, then all but the long runs of zeros."""
         yield self.load_command, key, b"1", self.header()
-        cursor, gap = 1, bytes(MIN_GAP_BYTES + len(key))
+        cursor = 1
+        gap = bytes(MIN_GAP_BYTES + len(key))
         for block in self.blocks():
             for page in block.pages():
                 if page is not block_loops.ZEROS and page != block_loops.ZEROS:
@@ -81,10 +88,9 @@ def lacks_memory(call: Call, block: block_loops.Block, writes: int) -> CommandEr
     A block gets its pages on first use, and a failure in the middle of a write would stop the node.
     """
     if writes > FEW_WRITES and block.size > PROBED_BYTES and not call.is_replaying:
+        needed = min(block.shared_bytes(), writes * block_loops.PAGE_BYTES) + PROBED_BYTES
         try:
-            bytes(
-                min(block.shared_bytes(), writes * block_loops.PAGE_BYTES) + PROBED_BYTES
-            )  # it touches no memory
+            bytes(needed)  # this reserves the memory without touching it, and frees it again
         except MemoryError:
             return CommandError(NO_MEMORY)
     return None

@@ -38,7 +38,9 @@ class TDigest(centroid_loops.Digest, ModuleValue):
 
     def copied(self) -> Self:
         copy = type(self)(self.compression)
-        copy.minimum, copy.maximum, copy.centroids = self.minimum, self.maximum, self.centroids.copied()
+        copy.minimum = self.minimum
+        copy.maximum = self.maximum
+        copy.centroids = self.centroids.copied()
         if self.view is not None:
             copy.viewed()
         return copy
@@ -47,6 +49,7 @@ class TDigest(centroid_loops.Digest, ModuleValue):
         return 2 * len(self.centroids.means)
 
     def save(self) -> Iterator[Item]:
+        """Return the items of the view, all at once. Redis's format has unmerged counts too, which are 0."""
         view = self.viewed()
         capacity = centroid_loops.capacity_for(self.compression)
         head = float(self.compression), self.minimum, self.maximum, capacity
@@ -70,7 +73,8 @@ class TDigest(centroid_loops.Digest, ModuleValue):
         means = yield from _doubles(items, merged)
         weights = yield from _doubles(items, merged)
         if unmerged and not merged:  # Redis fails to save the centroid of a single observation
-            means, weights = [minimum], [1.0]
+            means = [minimum]
+            weights = [1.0]
         require(all(weight >= 0 and weight.is_integer() for weight in weights), "a weight")
         require(sum(weights) <= MAX_OBSERVATIONS, "the number of observations")
         pairs = sorted(
@@ -81,11 +85,13 @@ class TDigest(centroid_loops.Digest, ModuleValue):
             array("d", [mean for mean, _ in pairs]), array("d", [weight for _, weight in pairs]), compressions
         )
         if pairs:
-            digest.minimum, digest.maximum = min(minimum, pairs[0][0]), max(maximum, pairs[-1][0])
+            digest.minimum = min(minimum, pairs[0][0])
+            digest.maximum = max(maximum, pairs[-1][0])
         return digest
 
 
 def _doubles(items: Items, count: int) -> Loading[list[float]]:
+    """Read `count` doubles. Raises ValueError unless all are finite."""
     numbers = []
     for _ in range(count):
         numbers.append((yield from items.double()))

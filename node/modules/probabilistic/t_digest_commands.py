@@ -18,9 +18,10 @@ from shoal.node.modules.probabilistic.sketch import (
 from shoal.node.modules.probabilistic.t_digest import MAX_OBSERVATIONS, TDigest
 from shoal.plugin import OK, Call, CommandError, Reply, require_float, require_integer
 
-DEFAULT_COMPRESSION, MAX_COMPRESSION = 100, 100_000
+DEFAULT_COMPRESSION = 100
+MAX_COMPRESSION = 100_000
 PER_CENTROID = 300
-"""The work of merging."""
+"""The units of work (see `sketch.py`) for merging one centroid."""
 REPORTED_BYTES = 8
 """What TDIGEST.INFO adds to the size of the centroids."""
 
@@ -55,6 +56,7 @@ def _positive(text: bytes, name: str) -> int:
 
 
 def _new(call: Call, compression: int, too_large: str) -> TDigest:
+    """Return an empty digest. Raises CommandError if its compression is too high, or it would not fit."""
     if compression > MAX_COMPRESSION and not call.is_replaying:
         raise _error(too_large)
     size = centroid_loops.CENTROID_BYTES * centroid_loops.capacity_for(compression)
@@ -63,6 +65,7 @@ def _new(call: Call, compression: int, too_large: str) -> TDigest:
 
 
 def create(call: Call, key: bytes, *options: bytes) -> Reply:
+    """TDIGEST.CREATE: store an empty digest."""
     if len(options) not in (0, 2):
         raise wrong_count("tdigest.create")
     if call.db.read_as(key, TDigest) is not None:
@@ -82,11 +85,16 @@ def reset(call: Call, key: bytes) -> Reply:
 
 
 def add(call: Call, key: bytes, *texts: bytes) -> Reply:
+    """TDIGEST.ADD: add observations.
+
+    If a read has left a view, the digest is compressed first. A propagated query makes the replicas do the
+    same (see `t_digest.py`).
+    """
     digest = _existing(call.db.change_as(key, TDigest))
     values = list(map(_observation, texts))
     if digest.centroids.total + len(values) > MAX_OBSERVATIONS:
         raise _error("overflow detected")
-    if digest.view is not None and not call.is_replaying:  # see `t_digest.py`
+    if digest.view is not None and not call.is_replaying:
         digest.compress()
         call.propagate(b"TDIGEST.CDF", key, b"0")
         call.propagate(b"TDIGEST.ADD", key, *texts)
@@ -102,21 +110,29 @@ def _observation(text: bytes) -> float:
 
 
 def merge(call: Call, key: bytes, numkeys: bytes, *arguments: bytes) -> Reply:
+    """TDIGEST.MERGE: store a new digest with the sources' observations, and without OVERRIDE, the old ones.
+
+    Its compression is the given one, or that of a destination that is kept, or the highest of the sources.
+    """
     old = call.db.read_as(key, TDigest)
     if (count := _positive(numkeys, "numkeys")) > len(arguments):
         raise wrong_count("tdigest.merge")
     compression, overrides = _parse_merge(arguments[count:])
     sources = [_read(call, name) for name in arguments[:count]]
     if old is not None and not overrides:
-        compression, sources = compression or old.compression, [old, *sources]
+        compression = compression or old.compression
+        sources = [old, *sources]
     compression = compression or max([source.compression for source in sources])
     digest = _new(call, compression, "allocation of destination digest failed")
     if sum([source.centroids.total for source in sources]) > MAX_OBSERVATIONS:
         raise _error("overflow detected")
-    budget, seen = budget_for(call, 20 * len(set(sources))), set()
+    budget = budget_for(call, 20 * len(set(sources)))
+    seen = set()
     for source in sources:
         view = source.viewed()
-        size = len(view.means)  # a source pays for itself once, and for a result of its own size
+        size = len(view.means)
+        # Each source compresses the result so far. That is free as far as a new source is of a similar size,
+        # so only repeated sources, or many small ones into a large result, use up the budget.
         budget.spend(
             PER_CENTROID * max(len(digest.centroids.means) + (size + 40 if source in seen else -4 * size), 0)
         )
@@ -130,7 +146,8 @@ def merge(call: Call, key: bytes, numkeys: bytes, *arguments: bytes) -> Reply:
 
 def _parse_merge(options: Sequence[bytes]) -> tuple[int | None, bool]:
     """Return the compression, and whether to override the destination."""
-    at, overrides = position_of(b"COMPRESSION", options), position_of(b"OVERRIDE", options) is not None
+    at = position_of(b"COMPRESSION", options)
+    overrides = position_of(b"OVERRIDE", options) is not None
     if at is None:
         if options and not overrides:
             raise _error("wrong keyword")
@@ -151,7 +168,8 @@ def maximum(call: Call, key: bytes) -> Reply:
 
 
 def quantile(call: Call, key: bytes, *texts: bytes) -> Reply:
-    digest, fractions = _read(call, key), list(map(_fraction, texts))
+    digest = _read(call, key)
+    fractions = list(map(_fraction, texts))
     return list(map(digest.estimates().quantile, fractions))
 
 
@@ -162,8 +180,13 @@ def _fraction(text: bytes) -> float:
 
 
 def cdf(call: Call, key: bytes, *texts: bytes) -> Reply:
-    digest, values = _read(call, key), [require_float(text, BAD_CDF) for text in texts]
-    if call.is_replaying:  # see `t_digest.py`
+    """TDIGEST.CDF: estimate the share of observations below each value.
+
+    From a primary or the AOF, it is instead the signal to compress the digest (see `t_digest.py`).
+    """
+    digest = _read(call, key)
+    values = [require_float(text, BAD_CDF) for text in texts]
+    if call.is_replaying:
         _existing(call.db.change_as(key, TDigest)).compress()
         call.db.changed(key, None)
         return []
@@ -215,7 +238,8 @@ def trimmed_mean(call: Call, key: bytes, low_cut: bytes, high_cut: bytes) -> Rep
 
 def info(call: Call, key: bytes) -> Reply:
     digest = _read(call, key)
-    centroids, capacity = digest.view or digest.centroids, centroid_loops.capacity_for(digest.compression)
+    centroids = digest.view or digest.centroids
+    capacity = centroid_loops.capacity_for(digest.compression)
     merged_weight = int(sum(centroids.weights[: centroids.merged]))
     fields: dict[str, Reply] = {
         "Compression": digest.compression,

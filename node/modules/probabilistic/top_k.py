@@ -31,7 +31,9 @@ class TopK(counting_loops.HeavyKeeper, Sketch):
         copy = type(self)(len(self.names), self.width, self.depth, self.decay)
         copy.buckets.copy_from(self.buckets)
         copy.heap.copy_from(self.heap)
-        copy.names, copy.name_bytes, copy.draws = self.names[:], self.name_bytes, self.draws
+        copy.names = self.names[:]
+        copy.name_bytes = self.name_bytes
+        copy.draws = self.draws
         return copy
 
     def effort(self) -> int:
@@ -42,6 +44,7 @@ class TopK(counting_loops.HeavyKeeper, Sketch):
         return [*super().pieces(), *(self.names[start : start + ENTRIES_PER_STEP] for start in starts)]
 
     def save(self) -> Iterator[Item]:
+        """Yield the dimensions, the buckets, the heap in Redis's layout, and the name of each entry."""
         k = len(self.names)
         yield from (k, self.width, self.depth, self.decay, as_item(self.buckets))
         parts = []
@@ -53,7 +56,8 @@ class TopK(counting_loops.HeavyKeeper, Sketch):
             yield (name or b"") + b"\0"
 
     def _saved_entry(self, entry: int) -> bytes:
-        fingerprint, count = self.heap.word(2 * entry), self.heap.word(2 * entry + 1)
+        fingerprint = self.heap.word(2 * entry)
+        count = self.heap.word(2 * entry + 1)
         return _ENTRY.pack(fingerprint, len(self.names[entry] or b""), count, 0 if entry else self.draws)
 
     @classmethod

@@ -18,12 +18,14 @@ from shoal.node.modules.probabilistic.sketch import (
 from shoal.node.modules.probabilistic.top_k import BUCKET_BYTES, TopK
 from shoal.plugin import OK, Call, CommandError, Reply, require_float, require_integer
 
-MAX_K, MAX_INCREMENT = 1_000_000, 100_000
+MAX_K = 1_000_000
+MAX_INCREMENT = 100_000
 DEFAULTS = b"8", b"7", b"0.9"
 """The width, the depth and the decay."""
 ENTRY_BYTES = 24
-PER_ROW, PER_DRAW = 50, 8
-"""Units of work."""
+PER_ROW = 50
+PER_DRAW = 8
+"""The units of work (see `sketch.py`) for an item in one row, and for one random number."""
 
 BAD_DECAY = "TopK: invalid decay value. must be '<= 1' & '> 0'"
 BAD_INCREMENT = (
@@ -39,6 +41,7 @@ def _existing(sketch: TopK | None) -> TopK:
 
 
 def _for_items(call: Call, sketch: TopK | None, items: Sequence[bytes]) -> TopK:
+    """Return the sketch. Raises CommandError if it is missing, or if these items are too much work for it."""
     sketch = _existing(sketch)
     require_work(call, items, PER_ROW * sketch.depth + len(sketch.names) // 2, sketch.depth)
     return sketch
@@ -51,14 +54,15 @@ def _in_range(text: bytes, least: int, most: int, error: str) -> int:
 
 
 def reserve(call: Call, key: bytes, topk: bytes, *options: bytes) -> Reply:
+    """TOPK.RESERVE: create an empty sketch. The options are all of width, depth and decay, or none."""
     if len(options) not in (0, len(DEFAULTS)):
         raise wrong_count("topk.reserve")
     if call.db.read(key) is not None:
         raise CommandError("TopK: key already exists", is_conflict=True)
-    options, most = options or DEFAULTS, (1 << 32) - 1
-    k = _in_range(topk, 1, most if call.is_replaying else MAX_K, "TopK: invalid k")
-    width = _in_range(options[0], 1, most, "TopK: invalid width")
-    depth = _in_range(options[1], 1, most, "TopK: invalid depth")
+    options = options or DEFAULTS
+    k = _in_range(topk, 1, UINT32_MAX if call.is_replaying else MAX_K, "TopK: invalid k")
+    width = _in_range(options[0], 1, UINT32_MAX, "TopK: invalid width")
+    depth = _in_range(options[1], 1, UINT32_MAX, "TopK: invalid depth")
     if not 0 < (decay := require_float(options[2], BAD_DECAY)) <= 1:
         raise CommandError(BAD_DECAY)
     require_room(call, BUCKET_BYTES * width * depth + ENTRY_BYTES * k, MAX_SKETCH_BYTES, TOO_LARGE)
@@ -75,21 +79,25 @@ def add(call: Call, key: bytes, *items: bytes) -> Reply:
 
 
 def incrby(call: Call, key: bytes, *pairs: bytes) -> Reply:
-    """As in Redis, the items before a bad increment count."""
+    """TOPK.INCRBY: count items, and return for each the item that it pushes out of the top k, if any.
+
+    An error ends the replies. As in Redis, the items before it count, so replicas get only those.
+    """
     if len(pairs) % 2:
         raise wrong_count("topk.incrby")
     sketch = _for_items(call, call.db.change_as(key, TopK), pairs[::2])
-    left = work_allowed(call, len(pairs) // 2)
+    work_left = work_allowed(call, len(pairs) // 2)
     replies: list[Reply] = []
     refused: list[Reply] = []
     try:
         for at in range(0, len(pairs), 2):
             item, increment = pairs[at : at + 2]
-            amount, draws = _in_range(increment, 0, MAX_INCREMENT, BAD_INCREMENT), sketch.draws
-            if PER_DRAW * amount * sketch.depth > left:  # it may wear down a count in each row
+            amount = _in_range(increment, 0, MAX_INCREMENT, BAD_INCREMENT)
+            draws = sketch.draws
+            if PER_DRAW * amount * sketch.depth > work_left:  # at worst, each unit draws in each row
                 raise CommandError(TOO_MUCH_WORK)
             replies.append(sketch.add(item, amount))
-            left -= PER_DRAW * (sketch.draws - draws & UINT32_MAX)
+            work_left -= PER_DRAW * ((sketch.draws - draws) & UINT32_MAX)  # that counter wraps
     except CommandError as error:
         refused.append(CommandError(error.text))
     if replies:
@@ -108,6 +116,7 @@ def count(call: Call, key: bytes, *items: bytes) -> Reply:
 
 
 def list_items(call: Call, key: bytes, *options: bytes) -> Reply:
+    """TOPK.LIST: return the top items, the most frequent first. Any prefix of WITHCOUNT adds their counts."""
     if len(options) > 1:
         raise wrong_count("topk.list")
     if options and not b"WITHCOUNT".startswith(options[0].upper()):

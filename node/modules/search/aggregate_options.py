@@ -29,7 +29,8 @@ from shoal.node.modules.search.showing.expanding import read_format
 from shoal.node.modules.search.words import Words, bad_arguments, shown
 from shoal.plugin import Budget, CommandError
 
-KEY, SCORE = b"__key", b"__score"
+KEY = b"__key"
+SCORE = b"__score"
 
 MAX_STAGES = 128
 """Each GROUPBY can nest arrays one level deeper, so this also bounds their depth."""
@@ -41,7 +42,10 @@ _NOT_IN_PIPELINE = "Property `%s` not loaded nor in pipeline"
 
 
 class AggregateOptions(Options):
-    """Requests share these. `aggregate_plan.py` resolves a copy for each schema."""
+    """The parsed options and stages of an FT.AGGREGATE.
+
+    Requests share these. `aggregate_plan.py` resolves a copy for each schema.
+    """
 
     adds_scores = loads_all = with_count = with_scores = with_sort_keys = no_content = needs_terms = False
     expands_json = False
@@ -50,6 +54,7 @@ class AggregateOptions(Options):
     """The rows per read, and the milliseconds that it may be idle."""
 
     def __init__(self, *parts: Sequence[bytes]) -> None:
+        """Parse the words after the query. No option may span two of the `parts`."""
         super().__init__()
         self.plans: dict[Hashable, Any] = {}
         """The latest plans, by all else that they depend on."""
@@ -93,6 +98,7 @@ class AggregateOptions(Options):
 
     def resolve(self, definition: Definition, provided: Container[bytes]) -> None:
         """Load the fields of the schema that the stages use. The query itself gives those in `provided`."""
+        # A name that the query gives needs no load, unless it is an alias for another path.
         self.loads = {name: path for name, path in self.loads.items() if name != path or name not in provided}
         for name, error in self._unresolved.items():
             if name in self.loads or name in provided:
@@ -103,12 +109,14 @@ class AggregateOptions(Options):
             if definition.is_json:
                 self.implied.add(name)  # there, LOAD * does not load single fields
         if self.is_grouped:
+            # After GROUPBY, a loaded field is gone unless some stage has used it.
             self.loads = {name: path for name, path in self.loads.items() if name in self._unresolved}
         else:
             self.places = {name: place for name, place in self.places.items() if name not in provided}
         for reveal in [each for each in self.stages if isinstance(each, Reveal)]:
             reveal.names = [name for name in reveal.names if self._hides(name, definition)]
         self.stages = [each for each in self.stages if not isinstance(each, Reveal) or each.names]
+        # A FILTER changes the total count, so a later LIMIT must not stop pulling rows through it.
         has_filter = False
         for stage in self.stages:
             has_filter |= isinstance(stage, Filter)
@@ -116,7 +124,11 @@ class AggregateOptions(Options):
                 stage.reads_all = has_filter
 
     def _hides(self, name: bytes, definition: Definition) -> bool:
-        """Whether the value in the index can differ from the one that LOAD gives."""
+        """Return whether the value in the index can differ from the one that LOAD gives.
+
+        If so, the document's value is loaded into a hidden column, for a `Reveal` stage. If not, the name no
+        longer counts as implied.
+        """
         field = definition.by_name.get(name)
         if field is None:
             differs = False
@@ -131,6 +143,7 @@ class AggregateOptions(Options):
         return False
 
     def _add(self, stage: Stage) -> None:
+        """Append a stage, within `MAX_STAGES`. A `Reveal` does not count: no client has written it."""
         self.stages.append(stage)
         if (
             len(self.stages) > MAX_STAGES
@@ -139,17 +152,24 @@ class AggregateOptions(Options):
             raise CommandError(f"The pipeline has more than {MAX_STAGES} steps")
 
     def _counted(self, words: Words, option: str) -> Sequence[bytes]:
+        """Read a count and that many words, and charge them to `MAX_TOKENS`."""
         some = words.counted(option)
         self._size.spend(len(some) + 2)
         self._size.spend(0, sum(map(len, some)))
         return some
 
     def _mention(self, name: bytes) -> None:
+        """Give a name the next place in a row, unless it has one."""
         if name.startswith(b"\0"):  # such names are those of our own columns
             raise CommandError("The name of a property cannot begin with a null byte")
         self.places.setdefault(name, len(self.places))
 
     def _use(self, word: bytes, error: str) -> bytes:
+        """Record that a stage reads a property, and return its name without `@`.
+
+        Unless an earlier stage computes it, it must come from the documents, which is impossible after
+        GROUPBY. `error` is the text for that case, with `%s` for the name.
+        """
         self._mention(name := word.removeprefix(b"@"))
         if name not in self.computed:
             if self.is_grouped:
@@ -160,6 +180,7 @@ class AggregateOptions(Options):
         return name
 
     def _expression(self, text: bytes) -> Expression:
+        """Parse the expression of APPLY or FILTER, and record the properties that it reads."""
         self._size.spend(0, len(text))
         expression = parse_expression(text)
         self._size.spend(expression.token_count)
@@ -171,6 +192,7 @@ class AggregateOptions(Options):
         return expression
 
     def read_load(self, words: Words) -> None:
+        """Read the arguments of LOAD: `*`, or a counted list of `path [AS name]`."""
         if self.is_grouped:
             raise CommandError("LOAD cannot be applied after projectors or reducers")
         if words.skip(b"*"):
@@ -184,6 +206,11 @@ class AggregateOptions(Options):
             self._load(name.removeprefix(b"@"), path.removeprefix(b"@"))
 
     def _load(self, name: bytes, path: bytes) -> None:
+        """Record that `path` is loaded as `name`.
+
+        If an earlier stage has taken that field from the index, a `Reveal` stage switches to the document's
+        value from here on.
+        """
         if name in self.loads:  # the first wins
             return
         self._mention(name)
@@ -196,6 +223,7 @@ class AggregateOptions(Options):
         self.loads[name] = path
 
     def read_apply(self, words: Words) -> None:
+        """Read `expression [AS name]` after APPLY. Without a name, the expression's text is the name."""
         text = words.take("APPLY/FILTER")
         if (is_named := words.skip(b"AS")) and not words:
             raise CommandError("AS needs argument")
@@ -208,6 +236,7 @@ class AggregateOptions(Options):
         self._add(Filter(self._expression(words.take("APPLY/FILTER"))))
 
     def read_group(self, words: Words) -> None:
+        """Read the properties of GROUPBY and its REDUCE clauses. Only these are in the rows afterwards."""
         stage = Group([], {})
         for word in self._counted(words, "GROUPBY"):
             if not word.startswith(b"@"):
@@ -227,12 +256,14 @@ class AggregateOptions(Options):
         self.places.clear()
         for name in (*stage.names, *stage.reducers):
             self._mention(name)
-        self.computed, self.is_grouped = set(self.places), True
+        self.computed = set(self.places)
+        self.is_grouped = True
 
     def _use_in_reducer(self, word: bytes) -> bytes:
         return self._use(word, "Property `%s` not present in document or pipeline")
 
     def read_sort(self, words: Words) -> None:
+        """Read the arguments of SORTBY: counted properties, each with an optional direction, and MAX."""
         keys: list[tuple[bytes, bool]] = []
         for word in self._counted(words, "SORTBY"):
             if word.startswith(b"@"):
@@ -255,6 +286,7 @@ class AggregateOptions(Options):
             stage.limit = 0 if stage.limit == 0 else most  # LIMIT 0 0 asks only for the count
 
     def read_limit(self, words: Words) -> None:
+        """Read LIMIT's offset and count into the preceding SORTBY or LIMIT, or else into a new stage."""
         self._size.spend(3)
         stage = self._open_arrangement()
         if stage is None:
@@ -268,7 +300,9 @@ class AggregateOptions(Options):
         return last if isinstance(last, Arrange) else None
 
     def read_cursor(self, words: Words) -> None:
-        count, idle_ms = DEFAULT_COUNT, sys.maxsize
+        """Read the COUNT and MAXIDLE that may follow WITHCURSOR."""
+        count = DEFAULT_COUNT
+        idle_ms = sys.maxsize
         while words.peek() in (b"COUNT", b"MAXIDLE"):
             if words.keyword() == b"COUNT":
                 count = words.count("COUNT", 1)

@@ -28,17 +28,21 @@ options_of = OptionsCache(AggregateOptions, MAX_SHAPES).get
 
 
 class Plan:
-    """Requests share it, so none may change it or run its stages. See `pipeline.instances`."""
+    """An aggregation's options, resolved for one schema, and how its work is divided.
+
+    Requests share it, so none may change it or run its stages. See `pipeline.instances`.
+    """
 
     def __init__(self, options: AggregateOptions, provided: list[bytes], is_ranked: bool) -> None:
         self.options = options
         self.provided = provided
         """The columns that the query computes, and that stages can name."""
         self.score_names = [SCORE] * options.adds_scores + [ROW_SCORE] * options.with_scores
-        by_row = list(takewhile(lambda stage: not isinstance(stage, Group | Arrange), options.stages))
-        following = next(iter(options.stages[len(by_row) :]), None)
+        row_stages = list(takewhile(lambda stage: not isinstance(stage, Group | Arrange), options.stages))
+        following = next(iter(options.stages[len(row_stages) :]), None)
         self.feeds_groups = isinstance(following, Group)
-        self.leading_count = 0 if is_ranked else len(by_row)
+        """Whether the first stage that needs several rows is a GROUPBY."""
+        self.leading_count = 0 if is_ranked else len(row_stages)
         """How many stages each shard runs on its own rows."""
         is_sorted = isinstance(following, Arrange) and bool(following.keys)
         self.is_paged = options.cursor is not None and not (is_ranked or self.feeds_groups or is_sorted)

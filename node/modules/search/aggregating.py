@@ -35,6 +35,7 @@ from shoal.plugin import Answers, Call, CommandError
 
 ALL_ROWS = 1 << 62
 STEP_UNITS = 2048
+"""The work between two pauses, in the units of a `Budget`."""
 KEYS_PER_ROUND = 4096
 ROUND_UNITS = 40_000
 """What a shard spends on the rows of one round of a cursor. They take at most about two megabytes."""
@@ -58,12 +59,19 @@ class Ask:
 @dataclass(slots=True)
 class Found:
     ids: Ids
+    """The matches of the query on this node."""
     given: dict[bytes, Any]
     """The columns that the query has computed."""
     visibility: Visibility
 
 
 class Aggregation(QueryRequest):
+    """One FT.AGGREGATE, on the node that was asked or on a shard.
+
+    It reads the matches in rounds. The first runs the query. Keys that a shard has set aside, because they
+    changed or did not fit a cursor's page, are asked for again in further rounds. See `rows/reading.py`.
+    """
+
     part: ClassVar[bytes] = b"AGGREGATE-PART"
     """The word in FT._SHARD."""
     former_part: ClassVar[bytes | None] = b"FT.AGGREGATE"
@@ -72,34 +80,41 @@ class Aggregation(QueryRequest):
     """Whether a row is only its fields in RESP3 too."""
 
     def __init__(self, call: Call, name: bytes, words: Sequence[bytes]) -> None:
-        """`words` are the query and the options."""
-        began_ns, memory = call.clock_ns(), call.shared_data(Catalog).cursors.memory
+        """Parse and plan the request. `words` are the query and the options."""
+        began_ns = call.clock_ns()
+        memory = call.shared_data(Catalog).cursors.memory
         budget = QueryBudget(memory)
         text, options, parameters = self._parse(call, words)
         super().__init__(call, name, text, options, budget, parameters)
         memory.limit = _memory_limit(call, self.max_bytes)
         if options.expands_json:
             check_expandable(call, self.definition)
-        self.words, self.call = words, call
+        self.words = words
+        self.call = call
         self.page_size = options.cursor[0] if options.cursor else ALL_ROWS
         is_ranked = self._is_ranked
         plan = self._plan = plan_for(call, options, self.definition, self.distance_names, is_ranked)
         self.options = plan.options
         self.stages = instances(plan.options.stages, call.rng)
         self.leading = self.stages[: plan.leading_count]
+        """The first stages, which treat each row by itself, and run where the documents are."""
         has_next = not is_ranked and plan.leading_count < len(self.stages)
         self._next = self.stages[plan.leading_count] if has_next else None
+        """The stage after `leading`, if a shard may do a part of its work."""
         self._reader: Reader | None = None
         self._rounds_left: list[list[bytes]] = []
-        """The keys for each."""
+        """The keys for each further round."""
         self.matches = 0
         """Those of the rounds that have ended. A shard's count is that after its leading stages."""
         self.first_key = b""
+        """The key of this node's first match, by which the answers of the shards are ordered."""
         self.is_complete = True
+        """Whether all shards have answered."""
         self.shard_profiles: list[dict[bytes, Any]] = []
         self.parsing_ns = self.spent_ns = call.clock_ns() - began_ns
 
     def _parse(self, call: Call, words: Sequence[bytes]) -> Parsed:
+        """Return the query, the cached options, and this request's parameters."""
         if not words:
             raise CommandError("No query string provided")
         options, parameters = options_of(tuple(words[1:]))
@@ -112,11 +127,13 @@ class Aggregation(QueryRequest):
 
     @property
     def found(self) -> int:
+        """The number of matches: of the rounds that have ended, of the current one, and of those to come."""
         unread = sum(map(len, self._rounds_left)) if self._rounds_left else 0
         return self.matches + (self._reader.total if self._reader else 0) + unread
 
     @property
     def total(self) -> int:
+        """The count with which the reply begins."""
         return total_after(self.stages, self.found)
 
     def profile(self) -> dict[bytes, Any]:
@@ -126,22 +143,31 @@ class Aggregation(QueryRequest):
     # --- steps -------------------------------------------------------------------------------------
 
     def begin_page(self, call: Call, size: int) -> None:
-        """Each page of a cursor has the whole timeout."""
-        self.call, self.page_size, self.spent_ns = call, size or self.page_size, 0
+        """Prepare for an FT.CURSOR READ, which has the whole timeout. A `size` of 0 keeps the page size."""
+        self.call = call
+        self.page_size = size or self.page_size
+        self.spent_ns = 0
         if self._reader is not None:
             self._reader.visibility.renew(call)
 
     def pull(self, stream: Stream) -> Generator[None, None, Any]:
-        """Return the next item that is not a pause. Only the query's own steps count for its timeout."""
-        call, budget, timeout_ns = self.call, self.budget, self.timeout_ms * 1_000_000
+        """Return the stream's next item that is not a pause, and yield whenever a step's work is done.
+
+        Only the query's own steps count for its timeout.
+        """
+        call = self.call
+        budget = self.budget
+        timeout_ns = self.timeout_ms * 1_000_000
         can_wait = call.can_wait
         if not can_wait:
             self.limit_time(call, timeout_ns)
         units = 4 * STEP_UNITS  # a small query has no pause
         while True:
             self._check_index()
-            began_ns, pause_at = call.clock_ns(), budget.work + units
+            began_ns = call.clock_ns()
+            pause_at = budget.work + units
             if can_wait:
+                # 0 would mean no limit, so a query whose time is up gets one nanosecond.
                 self.limit_time(call, timeout_ns and max(timeout_ns - self.spent_ns, 1))
             while (item := next(stream)) is None and budget.work < pause_at:
                 pass
@@ -156,6 +182,7 @@ class Aggregation(QueryRequest):
         return run_stages(stages, rows, self.budget)
 
     def _check_index(self) -> None:
+        """Raise an error if the index was dropped or replaced during a pause."""
         name = self.definition.name
         entry = entry_to_query(self.call, name)
         if entry is None:
@@ -168,17 +195,25 @@ class Aggregation(QueryRequest):
         self.budget.release(self.budget.size)
 
     def _stop_reading(self) -> None:
+        """End the current round: stop following the index's changes, and keep the count of its matches."""
         if self._reader is not None:
             self._reader.index.readers.remove(self._reader.changed)
-            self.matches, self._reader = self.found, None
+            self.matches = self.found
+            self._reader = None
 
     # --- this node's documents ---------------------------------------------------------------------
 
     def own_rows(
         self, set_aside: list[bytes], *, oldest_first: bool, chooses: bool = True, units: float = math.inf
     ) -> Stream:
-        """Yield the rows of one round. The matching happens before the first pause."""
-        options, reader = self.options, self._start_reading()
+        """Match the query on this node, and yield the loaded rows. The matching precedes the first pause.
+
+        `set_aside` gets the keys for another round: those that changed before they were read, and those that
+        were unread after `units` of work. With `chooses`, a SORTBY or LIMIT that is the first stage limits
+        which rows are loaded.
+        """
+        options = self.options
+        reader = self._start_reading()
         reader.most_work = self.budget.work + units
         loader = Loader(self, options, reader.index, self._plan.feeds_groups)
         first = self._next if isinstance(self._next, Arrange) and chooses and not self.leading else None
@@ -192,19 +227,22 @@ class Aggregation(QueryRequest):
         self._stop_reading()
 
     def _find(self) -> Found:
+        """Run the query on this node, and compute its scores and distances. KNN's matches are sorted."""
         options = self.options
         score_names = self._plan.score_names
         matches = find_matches(self.call, self, options, bool(score_names), keeps_invisible=True)
-        index, ids = matches.index, matches.ids
+        ids = matches.ids
         given: dict[bytes, Any] = matches.distances
         for name in score_names:
             given[name] = np.broadcast_to(matches.scores, len(ids))
         if self.nearest is not None:
-            order = np.lexsort((index.serials[ids], given[self.distance_names[-1]]))
-            ids, given = ids[order], {name: numbers[order] for name, numbers in given.items()}
+            order = np.lexsort((matches.index.serials[ids], given[self.distance_names[-1]]))
+            ids = ids[order]
+            given = {name: numbers[order] for name, numbers in given.items()}
         return Found(ids, given, matches.visibility)
 
     def _start_reading(self) -> Reader:
+        """Run the query, and return a reader for its matches, which the index notifies of changes."""
         found = self._find()
         ids = found.ids
         index = self.db.index_of(self.entry)
@@ -238,7 +276,8 @@ class Aggregation(QueryRequest):
 
     def former_rows(self) -> Stream:
         """Like `shard_rows`, for a node of an earlier release, which runs all stages itself."""
-        rows, stage = self.own_rows([], oldest_first=True, chooses=False), self._next
+        rows = self.own_rows([], oldest_first=True, chooses=False)
+        stage = self._next
         if isinstance(stage, Arrange) and not stage.keys and not self.leading:
             return Arrange(limit=stage.wanted).run(rows, self.budget)
         return rows
@@ -250,6 +289,11 @@ class Aggregation(QueryRequest):
         return self.through(self.stages[self._plan.leading_count :], self._rounds())
 
     def _rounds(self) -> Stream:
+        """Yield the rows of all shards after the leading stages, round by round.
+
+        In a cluster, each round yields an `Ask`, whose `answers` the consumer fills in before it resumes this
+        generator. Without answers, the rows come from this node alone.
+        """
         answers: list[Answer | FormerAnswer] = []
         ask = Ask(())
         while True:
@@ -267,6 +311,7 @@ class Aggregation(QueryRequest):
                 ask.answers.clear()
                 for answer in new:
                     yield from self._plan_rounds(answer.set_aside if isinstance(answer, Answer) else [])
+            # A paged cursor takes each round as it comes. Otherwise, the order depends on all rounds.
             if answers and (self._plan.is_paged or not self._rounds_left):
                 yield from self._merged(answers)
             if not self._rounds_left:
@@ -277,7 +322,7 @@ class Aggregation(QueryRequest):
             ask = Ask((b"INKEYS", b"%d" % len(keys), *keys))
 
     def _plan_rounds(self, set_aside: list[bytes]) -> Stream:
-        """Empties the list."""
+        """Move the keys that were set aside into further rounds of `KEYS_PER_ROUND`. Empties the list."""
         for start in range(0, len(set_aside), KEYS_PER_ROUND):
             self._rounds_left.append(keys := set_aside[start : start + KEYS_PER_ROUND])
             self.budget.hold(column_size(cast(list[Value], keys)))
@@ -286,7 +331,12 @@ class Aggregation(QueryRequest):
         set_aside.clear()
 
     def _merged(self, answers: list[Answer | FormerAnswer]) -> Stream:
-        rows, total = self._answered(answers), sum(answer.total for answer in answers)
+        """Return the rows of the shards' answers as one stream, and count their matches.
+
+        KNN keeps only the nearest of all shards. Otherwise, the rows are sorted by age if their order shows.
+        """
+        rows = self._answered(answers)
+        total = sum(answer.total for answer in answers)
         if self.nearest is not None:
             total = min(total, self.nearest.count or 0)
             rows = Arrange([(self.distance_names[-1], False)], limit=total).run(rows, self.budget)
@@ -296,7 +346,12 @@ class Aggregation(QueryRequest):
         return rows
 
     def _answered(self, answers: list[Answer | FormerAnswer]) -> Stream:
-        options, are_subtotals = self.options, isinstance(self._next, Group) and self._next.has_subtotals
+        """Yield the batches or subtotals in the answers, and empty the list.
+
+        A shard of an earlier release has not run the leading stages, so they run here.
+        """
+        options = self.options
+        are_subtotals = isinstance(self._next, Group) and self._next.has_subtotals
         names = [
             *self._plan.provided,
             *options.loads,
@@ -314,6 +369,7 @@ class Aggregation(QueryRequest):
                 yield Subtotals(batch) if are_subtotals and type(batch) is Batch else batch
 
     def _paid(self, batches: Stream) -> Stream:
+        """Pass the batches on, charge the budget for each, and allow a pause after it."""
         for batch in batches:
             self.budget.spend(batch.work + len(batch))
             yield batch
@@ -321,5 +377,6 @@ class Aggregation(QueryRequest):
 
 
 def _memory_limit(call: Call, limit: int) -> int:
+    """Return the memory limit of all aggregations: the directive's, capped by `maxmemory`. 0 means none."""
     maxmemory = call.directive_values.get("maxmemory", 0)
     return min(limit or 1 << 62, max(maxmemory, MIN_MEMORY)) if maxmemory else limit

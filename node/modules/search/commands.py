@@ -37,10 +37,13 @@ def ft_search(call: Call, name: bytes, *words: bytes) -> Reply:
 
 
 def _attempt(call: Call, search: Search) -> Reply:
+    """Answer a parsed search, from this node alone or from all shards."""
     if not is_spread(call):
         return search.answer(call)
-    part, merge = partial(search.part, call), partial(search.merge, call)
-    command, in_steps = (b"FT.SEARCH", *search.words), InSteps(None, search.timeout_ms)
+    part = partial(search.part, call)
+    merge = partial(search.merge, call)
+    command = (b"FT.SEARCH", *search.words)
+    in_steps = InSteps(None, search.timeout_ms)
     return ask_shards(call, search.entry, command, part, merge, search.options, in_steps)
 
 
@@ -49,6 +52,7 @@ def ft_aggregate(call: Call, name: bytes, *words: bytes) -> Reply:
 
 
 def ft_explaincli(call: Call, name: bytes, *words: bytes) -> list[bytes]:
+    """Return the lines that show a query's tree. The options may be those of a search or an aggregation."""
     search: Search | Aggregation
     try:
         search = Search(call, name, words)
@@ -74,11 +78,13 @@ def ft_list(call: Call) -> Reply:
 
 def ft_info(call: Call, name: bytes) -> Reply:
     entry = named_entry(call, name, "Unknown index name")
-    part, merge = partial(info_part, call, entry), partial(merge_info, call, entry.definition)
+    part = partial(info_part, call, entry)
+    merge = partial(merge_info, call, entry.definition)
     return ask_shards(call, entry, (b"FT.INFO",), part, merge)
 
 
 def ft_tagvals(call: Call, name: bytes, field: bytes) -> Reply:
+    """Return the distinct tags of a field, from all shards. Only documents that the client sees count."""
     entry = named_entry(call, name)
     if field not in entry.definition.by_name:
         raise CommandError("No such field")
@@ -87,6 +93,7 @@ def ft_tagvals(call: Call, name: bytes, field: bytes) -> Reply:
     check_built(call, entry)
 
     def part() -> list[bytes]:
+        """Return this node's tags that some visible document has in a field that has not expired."""
         index = call.db.index_of(entry)
         visibility = Visibility(call, call.db, index, Budget())
         if field not in index.tags:
@@ -137,7 +144,7 @@ def ft_shard(call: Call, *arguments: bytes) -> Reply:
     rest = arguments[words.position :]
 
     def parse() -> Search:
-        """Runs again if the index is replaced during a pause."""
+        """Check the version and parse the search. Runs again if the index is replaced during a pause."""
         check_caught_up(call, check_version(call, Words(arguments)))
         return Search(call, entry.definition.name, rest)
 

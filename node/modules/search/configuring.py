@@ -30,11 +30,14 @@ _BOUNDS_ERRORS = {
 
 
 def ft_config(call: Call, action: bytes, name: bytes, *values: bytes) -> Reply:
-    action, name = action.upper(), name.upper()
+    """Run FT.CONFIG GET, SET or HELP. For GET and HELP, the name `*` stands for all options."""
+    action = action.upper()
+    name = name.upper()
     if action == b"SET":
         return _set(call, name, values)
     if action not in (b"GET", b"HELP"):
         return Status(b"No such configuration action")
+    # One name if it is known, and otherwise none.
     names = [*OPTIONS, *_FIXED] if name == b"*" else [name] * (name in OPTIONS or name in _FIXED)
     found = {each: _value(call, each) for each in names}
     if action == b"GET":
@@ -45,6 +48,7 @@ def ft_config(call: Call, action: bytes, name: bytes, *values: bytes) -> Reply:
 
 
 def _value(call: Call, name: bytes) -> Reply:
+    """Return an option's value as Redis Stack prints it."""
     if name in _FIXED:
         return _FIXED[name]
     value = OPTIONS[name](call)
@@ -52,12 +56,14 @@ def _value(call: Call, name: bytes) -> Reply:
 
 
 def _about(name: bytes) -> bytes:
+    """Return an option's description for FT.CONFIG HELP."""
     if name in _FIXED or OPTIONS[name].declaration.caveat:
         return b"Has no effect"
     return b"The directive %b" % OPTIONS[name].declaration.name.encode()
 
 
 def _set(call: Call, name: bytes, values: tuple[bytes, ...]) -> Reply:
+    """Set the directive behind an option. As in Redis, further values only change the reply."""
     if name not in OPTIONS:
         raise CommandError("Not modifiable at runtime" if name in _FIXED else "Invalid option")
     if name == b"FORK_GC_CLEAN_NUMERIC_EMPTY_NODES":  # this spelling takes no value
@@ -69,6 +75,7 @@ def _set(call: Call, name: bytes, values: tuple[bytes, ...]) -> Reply:
 
 
 def _parsed(name: bytes, word: bytes) -> Any:
+    """Convert a value for an option's directive: a choice, a boolean, or an integer within its bounds."""
     declaration = OPTIONS[name].declaration
     if isinstance(declaration, Choice):
         if shown(word) not in declaration.choices:

@@ -46,7 +46,8 @@ timer(every_ms=100, for_types=["ft_index0"])(lazy(f"{_PACKAGE}.schema.dropping",
 timer(every_ms=250, for_types=["ft_index0"])(lazy(f"{_PACKAGE}.schema.temporary", "drop_unused"))
 info_sections("search")(lazy(f"{_PACKAGE}.node_info", "sections"))
 
-UNLIMITED, _MOST = -1, (1 << 63) - 1
+UNLIMITED = -1
+_MOST = (1 << 63) - 1
 
 DEFAULT_DIALECT = directive("search-default-dialect", Integer(1, minimum=1, maximum=4, shareable=True))
 TIMEOUT = directive("search-timeout", Integer(500, minimum=0, shareable=True))
@@ -57,6 +58,7 @@ MAX_AGGREGATE_MEMORY = directive(
 
 
 def _limit(name: str, default: int, minimum: int = UNLIMITED) -> Setting[int]:
+    """Declare a directive that sets a limit."""
     return directive(name, Integer(default, minimum, _MOST, shareable=True))
 
 
@@ -68,6 +70,7 @@ CURSOR_MAX_IDLE = _limit("search-cursor-max-idle", 300_000, minimum=1)
 
 
 def _unused(name: str, default: int, minimum: int = 0, maximum: int = _MOST) -> Setting[Any]:
+    """Declare a directive of Redis that is accepted and has no effect."""
     caveat = f"{NO_EFFECT}Shoal's search has no such setting"
     if isinstance(default, bool):
         return directive(name, YesNo(default, caveat=caveat))
@@ -106,8 +109,11 @@ OPTIONS: dict[bytes, Setting[Any]] = {
 }
 """The directives by their names in FT.CONFIG."""
 
-_READ, _WRITE, _GROW = Flag.READONLY, Flag.WRITE, Flag.WRITE | Flag.DENYOOM
-_CONSTANT, _BY_FIELDS = "O(1)", "O(N) for N fields."
+_READ = Flag.READONLY
+_WRITE = Flag.WRITE
+_GROW = Flag.WRITE | Flag.DENYOOM
+_CONSTANT = "O(1)"
+_BY_FIELDS = "O(N) for N fields."
 _BY_MATCHES = "O(N) for N documents that the most selective part of the query matches."
 
 
@@ -115,6 +121,11 @@ def _declare(
     name: str, arity: int, flags: Flag, function: str, complexity: str, summary: str, permission_of: str = "",
     *, keys: Any = None, since: str = "8.0.0",
 ) -> None:  # fmt: skip
+    """Declare a command whose handler is imported when it first runs.
+
+    `function` is the handler's dotted path within this package. A command with `permission_of` is internal,
+    and needs the permission for that other command.
+    """
     module, _, handler = function.rpartition(".")
     command(
         name, arity=arity, flags=flags, keys=(keys,) if keys else (), group="module", acl={"search"},

@@ -24,7 +24,10 @@ class IndexingError(Exception):
 
 
 class Document(Protocol):
-    """The methods that take a field return its values, which may be none, or raise `IndexingError`."""
+    """Reads the values of a hash or a JSON document.
+
+    The methods that take a field return its values, which may be none, or raise `IndexingError`.
+    """
 
     def has(self, path: bytes) -> bool: ...
     def strings(self, field: Field) -> Sequence[bytes]: ...
@@ -43,6 +46,8 @@ class Document(Protocol):
 
 
 class HashDocument:
+    """A hash as a `Document`. A path is the name of a field, and has at most one value."""
+
     __slots__ = ("_hash",)
 
     def __init__(self, value: HashValue) -> None:
@@ -58,6 +63,7 @@ class HashDocument:
     tags = vectors = strings
 
     def numbers(self, field: Field) -> tuple[float, ...]:
+        """Return the field's number, or nothing if it is missing. Raises `IndexingError` for other text."""
         text = self._hash.get(field.path)
         if text is None:
             return ()
@@ -77,7 +83,7 @@ class HashDocument:
 
 
 def json_path(text: bytes) -> json.Path | None:
-    """Return None for an invalid path."""
+    """Parse a JSON path. Returns None for an invalid one."""
     try:
         return json.parse_path(text)
     except CommandError:
@@ -85,7 +91,10 @@ def json_path(text: bytes) -> json.Path | None:
 
 
 def usual_path(text: bytes) -> bytes:
-    """Search reads `$kind` as `$.kind`. To the JSON commands, it is a member whose name has the dollar."""
+    """Return the path with `$kind` spelled as `$.kind`, which is how search reads it.
+
+    To the JSON commands, `$kind` is a member whose name has the dollar.
+    """
     return b"$." + text[1:] if text[:1] == b"$" and text[1:2] not in (b"", b".", b"[") else text
 
 
@@ -99,6 +108,8 @@ def source_of(definition: Definition, name: bytes) -> tuple[bytes, bool] | None:
 
 
 class JsonDocument:
+    """A JSON value as a `Document`."""
+
     __slots__ = ("_root",)
 
     def __init__(self, value: json.Document) -> None:
@@ -116,7 +127,7 @@ class JsonDocument:
         return [] if path is None else path.values(self._root)
 
     def _elements(self, field: Field) -> list[Any]:
-        """A path may lead to one array, or to several values. Nulls are skipped."""
+        """Return a field's values: the elements of one array, or else all matches. Nulls are skipped."""
         matches = self._matches(field.path)
         if len(matches) == 1 and type(matches[0]) is list:
             matches = matches[0]
@@ -133,6 +144,7 @@ class JsonDocument:
         return [_BOOLEANS[each] if type(each) is bool else _string(field, each) for each in elements]
 
     def numbers(self, field: Field) -> tuple[float, ...]:
+        """Return the field's values as floats. Raises `IndexingError` if one is not a JSON number."""
         elements = self._elements(field)
         for element in elements:
             if type(element) not in (int, float):
@@ -140,6 +152,7 @@ class JsonDocument:
         return tuple(map(float, elements))
 
     def vectors(self, field: Field) -> Sequence[bytes | list[Any]]:
+        """Return the arrays at the field's path. Raises `IndexingError` unless each has only numbers."""
         matches = [match for match in self._matches(field.path) if match is not None]
         for match in matches:
             if type(match) is not list:
@@ -153,6 +166,11 @@ class JsonDocument:
         return _scalar(self._matches(path))
 
     def text(self, path: bytes, as_array: bool) -> bytes | None:
+        """Return what a reply shows for a path, or None if nothing matches.
+
+        With `as_array`, that is a JSON array of all matches. Otherwise it is the first match: a string
+        without its quotes, a number, or the JSON text of an array or object.
+        """
         parsed = json_path(path)
         texts = [] if parsed is None else parsed.texts(self._root)
         if as_array and texts:
@@ -170,6 +188,7 @@ class JsonDocument:
 
 
 def _scalar(matches: list[Any]) -> Scalar:
+    """Return the first match as bytes or a float, an array or object as JSON text, or else None."""
     if not matches or matches[0] is None:
         return None
     first = matches[0]
@@ -189,6 +208,7 @@ def _string(field: Field, element: object) -> bytes:
 
 
 def _wrong_type(field: Field, element: object) -> IndexingError:
+    """Return the error for a JSON value whose type does not suit its field."""
     if isinstance(element, str):
         reason = "String type can represent only TEXT, TAG, GEO or GEOMETRY field"
     elif isinstance(element, bool):

@@ -22,7 +22,10 @@ _NEEDS = {
 
 @cache
 def library(flag: bytes) -> Any:
-    """Return None if it is missing. That holds until a restart, so that all documents are indexed alike."""
+    """Import the library for a field's flag or a language. Returns None if it is not installed.
+
+    The result is kept until a restart, so that all documents are indexed alike.
+    """
     try:
         return import_module(_NEEDS[flag][0])
     except ImportError:
@@ -34,6 +37,7 @@ def has_libraries(field: Field) -> bool:
 
 
 def missing_extras(definition: Definition) -> set[str]:
+    """Return the extras that an index needs, and that are not installed."""
     features = {definition.language, *(flag for field in definition.fields for flag in field.flags)}
     return {extra for flag, (_, extra) in _NEEDS.items() if flag in features and library(flag) is None}
 
@@ -44,6 +48,7 @@ def require_libraries(field: Field) -> None:
 
 
 def require_library(feature: bytes) -> None:
+    """Raise an error that names the extra to install, if this flag or language lacks its library."""
     if feature in _NEEDS and library(feature) is None:
         name, extra = _NEEDS[feature]
         raise CommandError(

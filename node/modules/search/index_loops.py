@@ -10,8 +10,10 @@ from shoal.node.modules import array_casts
 
 
 def _place(entries: array[int], entry: int) -> int:
-    """Like `bisect_left`. Most entries belong at the end."""
-    values, low, high = array_casts.integers(entries), 0, len(entries)
+    """Return where an entry belongs in a sorted array, like `bisect_left`. Most belong at the end."""
+    values = array_casts.integers(entries)
+    low = 0
+    high = len(entries)
     if not high or values[high - 1] < entry:
         return high
     while low < high:
@@ -24,6 +26,7 @@ def _place(entries: array[int], entry: int) -> int:
 
 
 def _insert(entries: array[int], entry: int) -> None:
+    """Insert an entry into a sorted array."""
     position = _place(entries, entry)
     if position == len(entries):
         entries.append(entry)
@@ -32,7 +35,7 @@ def _insert(entries: array[int], entry: int) -> None:
 
 
 class Chunks:
-    """A long list of entries."""
+    """A long sorted list of entries, split into arrays so that a change moves only a few."""
 
     def __init__(self, entries: array[int]) -> None:
         self.arrays = [entries]
@@ -44,6 +47,10 @@ class Chunks:
         return self.count
 
     def add(self, entry: int, shift: int, most: int) -> None:
+        """Insert an entry, and split its array in two if that then has more than `most`.
+
+        An entry is a document's id, shifted left by `shift`, with other data in the low bits.
+        """
         number = _place(self.bounds, entry)
         entries = self.arrays[number]
         _insert(entries, entry)
@@ -51,9 +58,11 @@ class Chunks:
         if len(entries) > most:
             half = len(entries) // 2
             self.arrays[number : number + 1] = entries[:half], entries[half:]
+            # The bound is just below any entry that the upper half's first document could have.
             self.bounds.insert(number, (entries[half] >> shift << shift) - 1)
 
     def remove(self, lowest: int, most: int) -> None:
+        """Remove the first entry from `lowest` on, a shifted id. `most` is the size of a full array."""
         number = _place(self.bounds, lowest)
         entries = self.arrays[number]
         del entries[_place(entries, lowest)]
@@ -70,7 +79,7 @@ class EntryLists:
 
     def __init__(self, shift: int, chunk_size: int) -> None:
         self.shift = shift
-        """An entry is a document's id, shifted left by this. The lower bits are the owner's."""
+        """An entry is a document's id, shifted left by this. The caller defines the lower bits."""
         self._chunk_size = chunk_size
         self.lists: dict[bytes, Any] = {}
         self.entry_count = 0
@@ -78,16 +87,22 @@ class EntryLists:
         """The terms that have several entries."""
 
     def term_changed(self, term: bytes, sign: int) -> None:
-        """A term is new, or with a negative sign gone. For `Postings`: a C class cannot be abstract."""
+        """Handle a term that is new, or with a negative `sign` gone.
+
+        `Postings` overrides this. A compiled class cannot be abstract.
+        """
         raise NotImplementedError
 
     def count(self, term: bytes) -> int:
+        """Return the number of documents that have a term."""
         found = self.lists.get(term)
         return 0 if found is None else 1 if isinstance(found, int) else len(found)
 
     def present(self, terms: list[bytes]) -> tuple[list[bytes], list[int], int]:
         """Return those of the terms that have entries, the `count` of each, and the sum."""
-        found, counts, total = [], [], 0
+        found = []
+        counts = []
+        total = 0
         for term in terms:
             if term in self.lists:
                 found.append(term)
@@ -111,6 +126,7 @@ class EntryLists:
             self._add_entry(term, entry)
 
     def _add_entry(self, term: bytes, entry: int) -> None:
+        """Add one entry to a term. Its list grows from an integer to an array, and then to `Chunks`."""
         found = self.lists.get(term)
         self.entry_count += 1
         if found is None:
@@ -128,7 +144,7 @@ class EntryLists:
                 self.lists[term] = Chunks(found)
 
     def remove(self, id_: int, terms: Any) -> None:
-        """Remove a document from terms that have it."""
+        """Remove a document from terms that have it. A list that shrinks returns to a smaller form."""
         lowest = id_ << self.shift
         for term in terms:
             found = self.lists[term]
@@ -150,8 +166,10 @@ class EntryLists:
 
 def _pairs_below(numbers: array[float], ids: array[int], number: float, id_: int) -> int:
     """Count the sorted pairs that come before this one."""
-    number_at, id_at = array_casts.doubles(numbers), array_casts.integers(ids)
-    low, high = 0, min(len(numbers), len(ids))
+    number_at = array_casts.doubles(numbers)
+    id_at = array_casts.integers(ids)
+    low = 0
+    high = min(len(numbers), len(ids))
     while low < high:
         middle = (low + high) // 2
         if number_at[middle] < number or (number_at[middle] == number and id_at[middle] < id_):
@@ -168,15 +186,19 @@ class PairChunks:
         self._chunk_size = chunk_size
         self.number_chunks = [array("d")]
         self.id_chunks = [array("q")]
-        self._first_numbers, self._first_ids = array("d"), array("q")
-        """The lowest pair that belongs in each chunk but the first."""
+        # The lowest pair that belongs in each chunk but the first.
+        self._first_numbers = array("d")
+        self._first_ids = array("q")
 
     def chunk_of(self, number: float, id_: int) -> int:
+        """Return the number of the chunk in which a pair belongs."""
         return _pairs_below(self._first_numbers, self._first_ids, number, id_ + 1)
 
     def add(self, number: float, id_: int) -> None:
+        """Insert a pair, and split its chunk in two if that becomes too large."""
         chunk = self.chunk_of(number, id_)
-        numbers, ids = self.number_chunks[chunk], self.id_chunks[chunk]
+        numbers = self.number_chunks[chunk]
+        ids = self.id_chunks[chunk]
         position = _pairs_below(numbers, ids, number, id_)
         numbers.insert(position, number)
         ids.insert(position, id_)
@@ -188,12 +210,15 @@ class PairChunks:
             self._first_ids.insert(chunk, ids[half])
 
     def remove(self, number: float, id_: int) -> None:
+        """Remove a pair that is present, and its chunk if that is then empty and not the only one."""
         chunk = self.chunk_of(number, id_)
-        numbers, ids = self.number_chunks[chunk], self.id_chunks[chunk]
+        numbers = self.number_chunks[chunk]
+        ids = self.id_chunks[chunk]
         position = _pairs_below(numbers, ids, number, id_)
         del numbers[position], ids[position]
         if len(ids) % (self._chunk_size // 8) == 0:  # an array keeps its room when it shrinks by one
-            self.number_chunks[chunk], self.id_chunks[chunk] = numbers[:], ids[:]
+            self.number_chunks[chunk] = numbers[:]
+            self.id_chunks[chunk] = ids[:]
         if not ids and self._first_ids:
             del self.number_chunks[chunk], self.id_chunks[chunk]
             del self._first_numbers[max(chunk - 1, 0)], self._first_ids[max(chunk - 1, 0)]

@@ -32,7 +32,12 @@ _NO_COLLECTIONS: Reply = {
 
 
 def info_part(call: Call, entry: Entry) -> Part:
-    index, allows = call.db.index_of(entry), call.key_filter()
+    """Return this shard's statistics of an index, as a `Part`.
+
+    The number of documents and the last failure cover only the keys that the client may read.
+    """
+    index = call.db.index_of(entry)
+    allows = call.key_filter()
     postings = [index.text.postings, *(tags.postings for tags in index.tags.values())]
     ranges: list[NumericIndex | PlaceIndex] = [*index.numbers.values(), *index.places.values()]
     values = sum(sum(map(len, each.pairs.id_chunks)) for each in ranges)
@@ -72,8 +77,10 @@ def info_part(call: Call, entry: Entry) -> Part:
 
 
 def merge_info(call: Call, definition: Definition, parts: Sequence[Part]) -> Reply:
+    """Add up the parts of all shards, and return the reply to FT.INFO."""
     counts = sum((Counter(part[0]) for part in parts), Counter[bytes]())
     progress = min((part[1] for part in parts), default=1.0)
+    # The failures of the whole index, and then those of each field.
     errors = [
         _errors([part[2][n] for part in parts if n < len(part[2])]) for n in range(len(definition.fields) + 1)
     ]
@@ -110,6 +117,8 @@ def merge_info(call: Call, definition: Definition, parts: Sequence[Part]) -> Rep
 
 
 def _sizes(counts: Counter[bytes]) -> dict[bytes, Reply]:
+    """Return the counts, sizes and averages of FT.INFO, under Redis's names."""
+
     def ratio(name: bytes, other: bytes) -> float:
         return counts[name] / counts[other] if counts[other] else math.nan
 
@@ -137,12 +146,14 @@ def _sizes(counts: Counter[bytes]) -> dict[bytes, Reply]:
 
 
 def _errors(failures: list[list[Any]]) -> dict[bytes, Reply]:
+    """Sum the shards' failures. The last reason and key are those of the shard with the most."""
     _, reason, key = max(failures, default=_NO_FAILURES)
     count = sum(each[0] for each in failures)
     return {b"indexing failures": count, b"last indexing error": reason, b"last indexing error key": key}
 
 
 def _definition(definition: Definition) -> Reply:
+    """Return the `index_definition` of FT.INFO, without the settings that are not set."""
     settings: dict[bytes, Reply] = {
         b"key_type": b"JSON" if definition.is_json else b"HASH",
         b"prefixes": list(definition.prefixes),
@@ -157,6 +168,7 @@ def _definition(definition: Definition) -> Reply:
 
 
 def _attribute(field: Field, is_json: bool, protocol: int) -> Reply:
+    """Describe one field for the `attributes` of FT.INFO: as a map in RESP3, and as a flat list in RESP2."""
     details: dict[bytes, Reply] = {b"identifier": field.path, b"attribute": field.name, b"type": field.kind}
     if field.kind == TEXT:
         details[b"WEIGHT"] = field.weight

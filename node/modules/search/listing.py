@@ -7,10 +7,13 @@ from __future__ import annotations
 
 from shoal.plugin import Call, Reply
 
-_CATALOG, _DICTIONARIES, _DROPPED_NAMES = "ft_index0", "scdtype00", "shoal-ftx"
+_CATALOG = "ft_index0"
+_DICTIONARIES = "scdtype00"
+_DROPPED_NAMES = "shoal-ftx"
 
 
 def ft_definitions(call: Call) -> Reply:
+    """Return the commands that recreate the indexes, synonyms and aliases of the selected database."""
     if not _has_data(call, _CATALOG):
         return []
     from shoal.node.modules.search.schema.catalog import Catalog
@@ -19,6 +22,7 @@ def ft_definitions(call: Call) -> Reply:
 
 
 def ft_dictlist(call: Call) -> Reply:
+    """Return the names of the dictionaries, in order."""
     if not _has_data(call, _DICTIONARIES):
         return []
     from shoal.node.modules.search.spelling.dictionaries import Dictionaries
@@ -27,6 +31,7 @@ def ft_dictlist(call: Call) -> Reply:
 
 
 def ft_databases(call: Call) -> Reply:
+    """Return the numbers of the databases that have definitions of their own. Tombstones do not count."""
     return [
         database.index
         for database in call.keyspace.databases_with_definitions()

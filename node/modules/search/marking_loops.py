@@ -37,23 +37,33 @@ def find_marks(
     initials: bytes,
     exact_gap: int,
 ) -> list[Mark]:
-    """A word is marked if it, or its stem, is among the terms.
+    """Return a `Mark` for each word of the text that is among the `terms`, or whose stem is.
 
-    `words` are all those of the text. Making them takes most of the time. Without them, even a stop word is
-    passed over if it begins with a letter or digit of ASCII that is not among the `initials`. Such words have
-    no exact positions. So the `exact_gap` words after each mark are never passed over, and any longer gap
-    between two marks stays longer than that.
+    `terms` gives the number of each. A stop word is never marked, and takes no position.
+
+    `words` are all those of the text, if the caller has split it. That takes most of the time, so without
+    them the scan skips each word that begins with an ASCII letter or digit that is not among the `initials`
+    of the terms, even a stop word. Skipping makes positions inexact. So the `exact_gap` words after each mark
+    are never skipped, and any longer gap between two marks stays longer than that.
     """
-    data, size, is_letter, can_be_escaped = text, len(text), _IS_LETTER, _CAN_BE_ESCAPED
+    data = text
+    size = len(text)
+    is_letter = _IS_LETTER
+    can_be_escaped = _CAN_BE_ESCAPED
     table = _IS_ALPHANUMERIC[:]
+    # By a word's first byte: whether the word cannot match. `table` owns the memory.
     is_passed = table
     for byte in initials:
-        is_passed[byte] = is_passed[byte & 0xDF] = 0  # in both cases
-    marks, at, count, position = [], 0, 0, 0
+        is_passed[byte] = is_passed[byte & 0xDF] = 0  # the mask gives the upper case
+    marks = []
+    at = 0
+    count = 0
+    position = 0
     exact_until = 0
     may_skip = words is None and b"\\" not in text
     while at < size:
         if may_skip and position >= exact_until and at > 0:
+            # Advance to the start of a word that may match.
             # Without `and`, this has one branch, which the processor predicts.
             while at < size and not is_letter[data[at]] & ~is_letter[data[at - 1]] & ~is_passed[data[at]]:
                 at += 1
@@ -61,7 +71,7 @@ def find_marks(
         while at < size:
             if is_letter[data[at]]:
                 at += 1
-            elif data[at] == 0x5C and at + 1 < size and can_be_escaped[data[at + 1]]:
+            elif data[at] == 0x5C and at + 1 < size and can_be_escaped[data[at + 1]]:  # a backslash
                 at += 2
             else:
                 break
@@ -92,7 +102,7 @@ def _word_of(piece: bytes) -> bytes:
 
 
 def tagged(text: bytes, start: int, end: int, marks: list[Mark], opening: bytes, closing: bytes) -> bytes:
-    """Return a part of the text, which has these marks."""
+    """Return `text[start:end]` with each of the marks between an opening and a closing tag."""
     pieces: list[bytes] = []
     for first, beyond, _, _ in marks:
         pieces += _piece(text, start, first), opening, _piece(text, first, beyond), closing
@@ -111,7 +121,10 @@ def _piece(text: bytes, start: int, end: int) -> bytes:
 
 
 def beginning(text: bytes, summary: Summary) -> bytes:
-    """Return the start of a text without marks. It lacks the last word, unless that is the only one."""
+    """Return the summary of a text that has no marks: its start, without the last word.
+
+    That word may have been cut. It stays if it is the only one.
+    """
     size = _WORD_BYTES * (summary.length * summary.fragments + 1)
     head = _single_spaced(text[:size])
     if end := _run_start(head, 0, len(head), False):
@@ -122,13 +135,18 @@ def beginning(text: bytes, summary: Summary) -> bytes:
 def summarized(
     text: bytes, marks: list[Mark], rarities: list[int], summary: Summary, tags: Tags, has_spaces: bool
 ) -> bytes:
-    """Return the fragments with the most and rarest terms, in the order of the text."""
+    """Return the fragments with the most and rarest terms, in the order of the text.
+
+    `rarities` has the IDF of each term. Each fragment is a group of marks with some context, and is followed
+    by the separator. `has_spaces` is false for Chinese, which may be cut at any letter.
+    """
     groups = _best_groups(marks, rarities, summary.fragments)
     pieces: list[bytes] = []
     lowest = 0
     for number, group in enumerate(groups, 1):
         start, _, first, _ = group[0]
         _, end, last, _ = group[-1]
+        # The words that remain for context, after the unmarked ones between the group's marks.
         spare = summary.length - (last - first + 1 - len(group))
         if spare > 0:
             reach = spare // 2 * _WORD_BYTES
@@ -157,6 +175,7 @@ def _best_groups(marks: list[Mark], rarities: list[int], count: int) -> list[lis
 
 
 def _score(group: list[Mark], rarities: list[int]) -> int:
+    """Return the sum of the IDFs of a group's distinct terms."""
     terms = {mark[3] for mark in group}
     return sum([rarities[term] for term in terms])
 
@@ -192,6 +211,7 @@ def _run_start(text: bytes, start: int, end: int, of_separators: bool) -> int:
 
 
 def _whole_letters(text: bytes) -> bytes:
+    """Drop the bytes that are not valid UTF-8, such as the rest of a letter that a cut has split."""
     return text.decode(errors="ignore").encode()
 
 

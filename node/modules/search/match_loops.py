@@ -15,28 +15,42 @@ from numpy import ascontiguousarray, dtype, empty, zeros
 from shoal.node.modules import array_casts
 
 _FREQUENCY = 0xFFFF
-MIN_SQUARE, MAX_SQUARE = 1e-75, 1e76
-"""Between these squares, the length of a vector fits 32 bits with all its digits."""
-_INTEGER, _DOUBLE, _SINGLE, _FLAG = dtype("i8"), dtype("f8"), dtype("f4"), dtype("?")
+# Between these squares, the length of a vector fits 32 bits with all its digits.
+MIN_SQUARE = 1e-75
+MAX_SQUARE = 1e76
+_INTEGER = dtype("i8")
+_DOUBLE = dtype("f8")
+_SINGLE = dtype("f4")
+_FLAG = dtype("?")
 _NO_IDS = empty(0, _INTEGER)
-_ONE_INTEGER, _ONE_DOUBLE = array("q", [0]), array("d", [0])
+_ONE_INTEGER = array("q", [0])
+_ONE_DOUBLE = array("d", [0])
 
 
 def ids_in(lists: list[array[int]], shift: int, field_bits: int) -> Any:
-    """Return the distinct ids of sorted entries, in order. Unless `field_bits` is 0, one must be set."""
+    """Return the distinct ids in some sorted lists of entries, in order.
+
+    An entry has its id above `shift`. Unless `field_bits` is 0, it counts only if one of those is set. Each
+    list is merged into the result of those before it.
+    """
     ids: Any = _NO_IDS
     count = 0
     for entries in lists:
-        earlier, ids = ids, empty(count + len(entries), _INTEGER)
-        earlier_at, id_at = array_casts.integers(earlier), array_casts.integers(ids)
-        entry_at, at, end, count = array_casts.integers(entries), 0, count, 0
+        earlier = ids
+        ids = empty(count + len(entries), _INTEGER)
+        earlier_at = array_casts.integers(earlier)
+        id_at = array_casts.integers(ids)
+        entry_at = array_casts.integers(entries)
+        at = 0
+        end = count
+        count = 0
         for position in range(len(entries)):
             if field_bits and not entry_at[position] & field_bits:
                 continue
             id_ = entry_at[position] >> shift
             while at < end and earlier_at[at] <= id_:
                 id_at[count] = earlier_at[at]
-                count += 1 if earlier_at[at] < id_ else 0
+                count += 1 if earlier_at[at] < id_ else 0  # an equal id is overwritten below
                 at += 1
             id_at[count] = id_
             count += 1
@@ -47,10 +61,12 @@ def ids_in(lists: list[array[int]], shift: int, field_bits: int) -> Any:
 
 
 def are_between(ids: Any, numbers: Any, low: float, high: float) -> Any:
-    """`numbers` are by id."""
-    ids, capacity = ascontiguousarray(ids, _INTEGER), len(numbers)
+    """Return for each id whether its number is from `low` to `high`, both included. `numbers` are by id."""
+    ids = ascontiguousarray(ids, _INTEGER)
+    capacity = len(numbers)
     mask: Any = empty(len(ids), _FLAG)
-    id_at, number_of = array_casts.integers(ids), array_casts.doubles(numbers)
+    id_at = array_casts.integers(ids)
+    number_of = array_casts.doubles(numbers)
     is_inside = array_casts.flags(mask)
     for position in range(len(ids)):
         is_inside[position] = 0 <= id_at[position] < capacity and low <= number_of[id_at[position]] <= high
@@ -75,7 +91,9 @@ def page_of(
 ) -> tuple[list[bytes], dict[bytes, list[float]]]:
     """Return the keys and distances of the matches at some positions. `keys` are by id."""
     shown = {name: [column.item(at) for at in positions] for name, column in distances.items()}
-    ids, size, page = ascontiguousarray(ids, _INTEGER), len(ids), []
+    ids = ascontiguousarray(ids, _INTEGER)
+    size = len(ids)
+    page = []
     id_at = array_casts.integers(ids)
     for position in positions:
         if not 0 <= position < size:
@@ -85,40 +103,58 @@ def page_of(
 
 
 def rarity(documents: int, total: int) -> float:
-    """The IDF of BM25."""
+    """Return BM25's inverse document frequency (IDF) of a term that `documents` out of `total` have."""
     return log(1 + (total - documents + 0.5) / (documents + 0.5))
 
 
 class Tally:
-    """Which of some documents have any of some terms, and the sums of their scores by BM25.
+    """Accumulates which of some documents have any of some terms, and the sums of their BM25 scores.
 
-    A document's length counts `per_length` times. Without `lengths`, there are no scores.
+    A term adds `frequency * weight / (frequency + base + length * per_length)`, where the weight is its IDF
+    times a factor. `lengths` are by id. Without them, there are no scores.
     """
 
     def __init__(self, ids: Any, lengths: Any, per_length: float, base: float) -> None:
         self._ids: Any = ascontiguousarray(ids, _INTEGER)
-        self._lengths, self._per_length, self._base = lengths, per_length, base
+        self._lengths = lengths
+        self._per_length = per_length
+        self._base = base
         self.mask: Any = zeros(len(ids), _FLAG)
         self.scores: Any = 0.0 if lengths is None else zeros(len(ids), _DOUBLE)
 
     def add(
         self, lists: list[array[int]], shift: int, field_bits: int, total: int, factor: float
     ) -> tuple[Any, Any]:
-        """Return the mask and the scores. The index has `total` documents."""
+        """Add the terms with these lists of entries, and return the mask and the scores so far.
+
+        The index has `total` documents. `factor` multiplies each term's IDF.
+        """
         for entries in lists:
             weight = 0.0 if self._lengths is None else rarity(len(entries), total) * factor
             self._add(entries, shift, field_bits, weight)
         return self.mask, self.scores
 
     def _add(self, entries: array[int], shift: int, field_bits: int, weight: float) -> None:
-        id_at, entry_at = array_casts.integers(self._ids), array_casts.integers(entries)
-        is_found, size, at, capacity = array_casts.flags(self.mask), len(entries), 0, 0
+        """Mark the documents that have one term, and add its score to theirs.
+
+        An entry has the id above `shift`, and below that the bits of its fields and its frequency. That of a
+        tag is only the id. Unless `field_bits` is 0, one of those must be set.
+        """
+        id_at = array_casts.integers(self._ids)
+        entry_at = array_casts.integers(entries)
+        is_found = array_casts.flags(self.mask)
+        size = len(entries)
+        at = 0
+        capacity = 0
         if self._lengths is not None:
-            score_at, length_of = array_casts.doubles(self.scores), array_casts.doubles(self._lengths)
+            score_at = array_casts.doubles(self.scores)
+            length_of = array_casts.doubles(self._lengths)
             capacity = len(self._lengths)
         for position in range(len(self._ids) if size else 0):
             id_ = id_at[position]
+            # The entry after the last one is often the right one. Otherwise, do a binary search.
             if at == size or entry_at[at] >> shift != id_:
+                # The last entry of this document or an earlier one: the bound is `(id_ + 1) << shift`.
                 at = _last_below(entry_at, size, id_ + 1 << shift)
             entry = entry_at[at]
             at += 1
@@ -142,8 +178,10 @@ def _last_below(entry_at: array[int], size: int, bound: int) -> int:
 
 def lowest(numbers: Any, serials: Any, count: int) -> Any:
     """Return the positions of the `count` lowest numbers, in order. NaN is last, and serials break ties."""
-    numbers, serials = ascontiguousarray(numbers, _DOUBLE), ascontiguousarray(serials, _INTEGER)
-    number_at, serial_at = array_casts.doubles(numbers), array_casts.integers(serials)
+    numbers = ascontiguousarray(numbers, _DOUBLE)
+    serials = ascontiguousarray(serials, _INTEGER)
+    number_at = array_casts.doubles(numbers)
+    serial_at = array_casts.integers(serials)
     size = min(len(numbers), len(serials))
     best: Any = empty(min(count, size), _INTEGER)
     _select(number_at, serial_at, size, array_casts.integers(best), count)
@@ -153,11 +191,20 @@ def lowest(numbers: Any, serials: Any, count: int) -> Any:
 def first_matches(
     numbers: Any, highest_first: bool, ids: Any, serials: Any, newest_first: bool, count: int
 ) -> tuple[list[int], list[Any]]:
-    """See `rows/ranking.py`."""
-    ids, size, capacity = ascontiguousarray(ids, _INTEGER), len(ids), len(serials)
-    keys, ties = _ONE_DOUBLE * size, _ONE_INTEGER * size
-    key_at, tie_at = array_casts.doubles(keys), array_casts.integers(ties)
-    id_at, serial_of = array_casts.integers(ids), array_casts.integers(serials)
+    """Return the positions in `ids` of the best `count` matches in order, and their numbers.
+
+    `numbers` has the sort key of each match. NaN comes last, and is returned as None. Ties go by `serials`,
+    which are by id. Without `numbers`, only those decide, and the second result is empty.
+    """
+    ids = ascontiguousarray(ids, _INTEGER)
+    size = len(ids)
+    capacity = len(serials)
+    keys = _ONE_DOUBLE * size
+    ties = _ONE_INTEGER * size
+    key_at = array_casts.doubles(keys)
+    tie_at = array_casts.integers(ties)
+    id_at = array_casts.integers(ids)
+    serial_of = array_casts.integers(serials)
     for position in range(size):
         if not 0 <= id_at[position] < capacity:
             raise IndexError
@@ -168,7 +215,8 @@ def first_matches(
         for position in range(min(size, len(numbers))):
             key_at[position] = -number_at[position] if highest_first else number_at[position]
     best = _ONE_INTEGER * min(count, size)
-    best_at, values = array_casts.integers(best), []
+    best_at = array_casts.integers(best)
+    values = []
     _select(key_at, tie_at, size, best_at, count)
     for position in range(0 if numbers is None else len(best)):
         key = key_at[best_at[position]]
@@ -179,10 +227,12 @@ def first_matches(
 def _select(
     number_at: array[float], serial_at: array[int], size: int, best_at: array[int], count: int
 ) -> None:
+    """Fill `best_at` with the positions of the `count` lowest of `size` numbers, by insertion sort."""
     # For "newest first", each match would displace all before it. So begin at the better end.
     is_reversed = size > 0 and _is_before(number_at, serial_at, size - 1, 0)
     for seen in range(size):
-        position, place = size - 1 - seen if is_reversed else seen, min(seen, count)
+        position = size - 1 - seen if is_reversed else seen
+        place = min(seen, count)
         while place and _is_before(number_at, serial_at, position, best_at[place - 1]):
             if place < count:
                 best_at[place] = best_at[place - 1]
@@ -192,7 +242,9 @@ def _select(
 
 
 def _is_before(number_at: array[float], serial_at: array[int], one: int, other: int) -> bool:
-    number, rival = number_at[one], number_at[other]
+    """Return whether position `one` sorts before `other`: by number with NaN last, and then by serial."""
+    number = number_at[one]
+    rival = number_at[other]
     if number > rival:
         return False
     if number == rival or (number != number and rival != rival):
@@ -204,6 +256,7 @@ def _is_before(number_at: array[float], serial_at: array[int], one: int, other: 
 
 
 def has_nan(numbers: Any) -> bool:
+    """Return whether any of the numbers is NaN, which alone differs from itself."""
     numbers = ascontiguousarray(numbers, _DOUBLE)
     number_at = array_casts.doubles(numbers)
     count = 0
@@ -239,6 +292,7 @@ def lower_at(minimums: Any, groups: Any, ranks: Any) -> None:
 
 
 def _check_groups(group_at: array[int], size: int, value_count: int, capacity: int) -> None:
+    """Raise `IndexError` unless each row has a value and a group below `capacity`. C does not check."""
     for position in range(size):
         if position >= value_count or not 0 <= group_at[position] < capacity:
             raise IndexError
@@ -248,8 +302,13 @@ def _check_groups(group_at: array[int], size: int, value_count: int, capacity: i
 
 
 def vector_of(blob: bytes, is_scaled: bool) -> Any:
-    """Return the vector, if wanted with a length of 1. Returns None if its square is out of range."""
-    given_at, size, square = array_casts.singles(blob), len(blob) // 4, 0.0
+    """Read a blob of 32-bit floats, and with `is_scaled` normalize it to a length of 1.
+
+    Returns None unless its squared length is between `MIN_SQUARE` and `MAX_SQUARE`.
+    """
+    given_at = array_casts.singles(blob)
+    size = len(blob) // 4
+    square = 0.0
     for position in range(size):
         element = given_at[position]
         square += element * element
@@ -265,9 +324,12 @@ def vector_of(blob: bytes, is_scaled: bool) -> Any:
 
 def first_rows(ids: Any, rows: Any) -> Any:
     """Return `rows[ids]` without the negative ones."""
-    ids, count, capacity = ascontiguousarray(ids, _INTEGER), 0, len(rows)
+    ids = ascontiguousarray(ids, _INTEGER)
+    count = 0
+    capacity = len(rows)
     found: Any = empty(len(ids), _INTEGER)
-    id_at, row_of = array_casts.integers(ids), array_casts.integers(rows)
+    id_at = array_casts.integers(ids)
+    row_of = array_casts.integers(rows)
     found_at = array_casts.integers(found)
     for position in range(len(ids)):
         if 0 <= id_at[position] < capacity and row_of[id_at[position]] >= 0:
@@ -277,16 +339,25 @@ def first_rows(ids: Any, rows: Any) -> Any:
 
 
 def nearest(products: Any, rows: Any, labels: Any, count: int) -> tuple[Any, Any]:
-    """Return the labels and distances of the rows with the highest products. None stands for all rows."""
-    size, count = len(products), min(count, len(products))
-    keys, ties = _ONE_DOUBLE * size, _ONE_INTEGER * size
-    key_at, tie_at = array_casts.doubles(keys), array_casts.integers(ties)
+    """Return the labels and distances of the `count` rows with the highest dot products, nearest first.
+
+    `products` has one for each of the `rows`, where None stands for all rows. `labels` are by row. A distance
+    is 1 minus the product, and infinite if that is NaN.
+    """
+    size = len(products)
+    count = min(count, len(products))
+    keys = _ONE_DOUBLE * size
+    ties = _ONE_INTEGER * size
+    key_at = array_casts.doubles(keys)
+    tie_at = array_casts.integers(ties)
     product_at = array_casts.singles(products)
     for position in range(size):
-        key_at[position], tie_at[position] = array_casts.single(1 - product_at[position]), position
+        key_at[position] = array_casts.single(1 - product_at[position])
+        tie_at[position] = position
     best: Any = empty(count, _INTEGER)
     distances: Any = empty(count, _DOUBLE)
-    best_at, distance_at = array_casts.integers(best), array_casts.doubles(distances)
+    best_at = array_casts.integers(best)
+    distance_at = array_casts.doubles(distances)
     _select(key_at, tie_at, size, best_at, count)
     for position in range(count):
         at = best_at[position]

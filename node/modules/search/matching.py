@@ -52,9 +52,11 @@ class QueryRequest:
         budget: Budget | None = None,
         parameters: Mapping[bytes, bytes] | None = None,
     ) -> None:
+        """Look up the index, parse the query `text`, and start the clock of its timeout."""
         parameters = parameters or options.parameters
         found = built_entry(call, name)
-        self.entry, self.db = found, call.db
+        self.entry = found
+        self.db = call.db
         self.definition: Definition = found.definition
         dialect, timeout_ms, self.max_results, self.max_bytes = map(
             call.directive_values.get, _NAMES, _DEFAULTS
@@ -68,8 +70,9 @@ class QueryRequest:
             query = parse_query(text, self.dialect, parameters, stop_words)
         root = self.root = query.root
         self.nearest = root if isinstance(root, Similar) and root.count is not None else None
+        """The KNN clause, if the query has one."""
         self.distance_names = self._distance_names(query.similar) if query.similar else []
-        """KNN's is the last."""
+        """The names under which the vector searches give their distances. KNN's is the last."""
         self.timeout_ms: int = timeout_ms if options.timeout_ms is None else options.timeout_ms
         self.budget = budget or Budget()
         self.check = self.budget.check
@@ -77,6 +80,7 @@ class QueryRequest:
         self.limit_time(call, self.timeout_ms * 1_000_000)
 
     def _distance_names(self, searches: list[Similar]) -> list[bytes]:
+        """Return the aliases of the vector searches. Raises an error if one is repeated or names a field."""
         names: dict[bytes, None] = {}
         for search in searches:
             if (name := search.alias) is None:
@@ -97,7 +101,10 @@ class QueryRequest:
             self.root = And([self.root, *filters])
 
     def limit_time(self, call: Call, wanted_ns: int) -> None:
-        """Limit the work from now until the next pause. The node serves nobody else meanwhile."""
+        """Limit the work until the next pause to `wanted_ns`, and to `search-max-timeout`.
+
+        A `wanted_ns` of 0 sets no limit of its own. The node serves nobody else meanwhile.
+        """
         most_ms = MAX_TIMEOUT(call)
         if most_ms and not 0 < wanted_ns <= most_ms * 1_000_000:
             error = f"Timeout limit was reached: search-max-timeout allows {most_ms} ms without a pause"
@@ -120,12 +127,17 @@ class Matches:
 def find_matches(
     call: Call, request: QueryRequest, options: Options, needs_scores: bool, *, keeps_invisible: bool = False
 ) -> Matches:
-    """With `keeps_invisible`, the caller must apply `Matches.visibility`."""
+    """Plan and run a query on this node's index, and return the matches with their scores and distances.
+
+    Documents that the client must not see are left out. With `keeps_invisible` they may remain, and the
+    caller must apply `Matches.visibility`.
+    """
     index = request.db.index_of(request.entry)
     index.uses[request.dialect] += 1
     scorer = options.scorer(index) if needs_scores else Scorer(index)
     planner = request.new_planner(index, options, scorer, request.progress)
-    nearest, visibility = request.nearest, Visibility(call, request.db, index, request.budget)
+    nearest = request.nearest
+    visibility = Visibility(call, request.db, index, request.budget)
     accept = visibility.accept if visibility.hides_some else None
     node = request.root if nearest is None else nearest.filter
     step = None if node is None else planner.plan(node)
@@ -140,7 +152,8 @@ def find_matches(
         ids, scores = (step or steps.NOTHING).find()
         if accept is not None and not keeps_invisible:
             mask = accept(ids)
-            ids, scores = ids[mask], steps.picked(scores, mask)
+            ids = ids[mask]
+            scores = steps.picked(scores, mask)
     distances = {}
     for name in request.distance_names:
         is_knn = nearest is not None and name == nearest.alias
@@ -152,6 +165,7 @@ def find_matches(
 
 
 def _distances_of(ids: Ids, found: Neighbors | None) -> Vector:
+    """Return the distance of each id among those that a vector search has `found`, or else NaN."""
     if found is None or not len(found[0]):
         return np.full(len(ids), np.nan)
     if ids is found[0]:
@@ -163,6 +177,10 @@ def _distances_of(ids: Ids, found: Neighbors | None) -> Vector:
 def _nearest(
     request: QueryRequest, index: SearchIndex, among: steps.Step | None, accept: Callable[[Ids], Mask] | None
 ) -> Neighbors:
+    """Run the KNN clause over the matches of its filter `among`, or over all documents.
+
+    It finds only documents that `accept` allows, and whose vector field has not expired.
+    """
     node = request.nearest
     assert node is not None
     vectors = index.vectors.get(node.field)
@@ -179,5 +197,6 @@ def _nearest(
 def _with_live_field(
     index: SearchIndex, name: bytes, now_ms: int, accept: Callable[[Ids], Mask] | None, ids: Ids
 ) -> Mask:
+    """Return for each document whether the field has not expired, and `accept`, if given, allows it."""
     mask = ~index.expiries.ended(name, ids, now_ms)
     return mask if accept is None else mask & accept(ids)

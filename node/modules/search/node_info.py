@@ -31,13 +31,15 @@ _SETTINGS = {
 
 
 def sections(call: Call) -> Mapping[str, Mapping[str, object]]:
+    """Return the fields of each of search's sections in INFO, summed over this node's databases."""
     data = call.keyspace.all_module_data()
     catalogs = [cast("Catalog", each) for each in data if each.type_name == "ft_index0"]
     entries = [entry for catalog in catalogs for entry in catalog.entries.values()]
     indexes = [db.index_of(entry) for entry in entries for db in call.databases_with(entry)]
     memory = sum(index.memory_bytes() for index in indexes)
     cursors = sum(len(catalog.cursors.by_id) for catalog in catalogs)
-    dialects, version = {dialect for index in indexes for dialect in index.uses}, declarations.VERSION
+    dialects = {dialect for index in indexes for dialect in index.uses}
+    version = declarations.VERSION
     missing = ",".join(sorted({name for catalog in catalogs for name in catalog.missing_extras()}))
     return {
         "version": {
@@ -55,6 +57,7 @@ def sections(call: Call) -> Mapping[str, Mapping[str, object]]:
 
 
 def _field_counts(fields: Iterable[Field]) -> dict[str, str]:
+    """Count the fields of each type and their traits, as in `fields_text:Text=2,Sortable=1`."""
     alike = Counter(
         (each.kind, *each.flags, each.vector.algorithm if each.vector else b"") for each in fields
     )

@@ -18,13 +18,17 @@ from shoal.plugin import OK, Budget, Call, CommandError, HashValue, Reply, Statu
 
 
 def _only_option(command: str, options: tuple[bytes, ...]) -> bytes:
+    """Return a command's optional argument in upper case, or an empty word. More than one is an error."""
     if len(options) > 1:
         raise CommandError(f"ERR wrong number of arguments for '{command}' command")
     return options[0].upper() if options else b""
 
 
 def ft_drop(call: Call, name: bytes, *options: bytes) -> Reply:
-    """Redis ignores an unknown option, so that a mistyped KEEPDOCS deletes the documents."""
+    """Drop an index, and its documents unless KEEPDOCS is given.
+
+    An unknown option is an error. Redis ignores it, so that a mistyped KEEPDOCS deletes the documents there.
+    """
     option = _only_option("FT.DROP", options)
     if option in (b"KEEPDOCS", b"_FORCEKEEPDOCS"):
         return ft_dropindex(call, name, b"_FORCEKEEPDOCS")
@@ -54,8 +58,13 @@ def ft_mget(call: Call, name: bytes, *keys: bytes) -> Reply:
 
 
 def _content(call: Call, entry: Entry, key: bytes) -> list[bytes] | None:
+    """Return a document's alternating names and values, or None if the index does not have it.
+
+    The fields for its score, language and payload are left out.
+    """
     check_built(call, entry)
-    definition, is_indexed = entry.definition, key in call.db.index_of(entry).ids
+    definition = entry.definition
+    is_indexed = key in call.db.index_of(entry).ids
     document = read_document(call.db, key, definition.is_json) if is_indexed else None
     if document is None:
         return None
@@ -69,15 +78,22 @@ def _content(call: Call, entry: Entry, key: bytes) -> list[bytes] | None:
 
 @dataclass
 class _Addition:
+    """The parsed arguments of FT.ADD."""
+
     switches: set[bytes] = field(default_factory=set)
     special: dict[bytes, bytes] = field(default_factory=dict)
     """The score, language and payload that are to be stored."""
     condition: bytes | None = None
+    """The expression of IF."""
     pairs: tuple[bytes, ...] = ()
+    """The alternating names and values after FIELDS."""
 
 
 def _parse_addition(score: bytes, arguments: tuple[bytes, ...]) -> _Addition:
-    addition, words, number = _Addition(), Words(arguments), to_number(score)
+    """Parse FT.ADD's score, and the options and fields that follow it."""
+    addition = _Addition()
+    words = Words(arguments)
+    number = to_number(score)
     if number is None:
         raise CommandError("Could not parse document score")
     if not 0 <= number <= 1:
@@ -99,12 +115,18 @@ def _parse_addition(score: bytes, arguments: tuple[bytes, ...]) -> _Addition:
         raise CommandError("Unsupported language")
     if number != 1 or b"PARTIAL" in addition.switches:
         addition.special[b"SCORE"] = score
-    addition.condition, addition.pairs = addition.special.pop(b"IF", None), arguments[words.position :]
+    addition.condition = addition.special.pop(b"IF", None)
+    addition.pairs = arguments[words.position :]
     return addition
 
 
 def ft_add(call: Call, name: bytes, key: bytes, score: bytes, *arguments: bytes) -> Reply:
-    addition, db = _parse_addition(score, arguments), call.db
+    """Write a document as a hash, which is propagated as HSET.
+
+    An existing one needs REPLACE, and must satisfy any IF. It is deleted first, unless PARTIAL is given.
+    """
+    addition = _parse_addition(score, arguments)
+    db = call.db
     entry = named_entry(call, name, "Unknown index name")
     if entry.definition.is_json:
         raise CommandError("FT.ADD needs an index of hashes")
@@ -140,7 +162,9 @@ class _StrictRow(dict[bytes, Any]):
 
 
 def _holds(call: Call, condition: bytes, definition: Definition, old: HashValue) -> bool:
-    expression, row = parse_expression(condition), _StrictRow()
+    """Evaluate FT.ADD's IF for the existing hash. It is false if it uses a field that the hash lacks."""
+    expression = parse_expression(condition)
+    row = _StrictRow()
     budget = Budget.for_read(call, timeout_ms=MAX_TIMEOUT(call), size=MAX_AGGREGATE_MEMORY(call))
     for name in expression.names:
         if (known := definition.by_name.get(name)) is None:

@@ -25,7 +25,10 @@ _REFUSED_BY = {
 
 @dataclass(slots=True, eq=False)
 class Options:
-    """A query reads many of these, and a slot is quicker to read than a default of the class."""
+    """The options that all kinds of query have. Each `read_` method parses the arguments of one keyword.
+
+    A query reads many of these, and a slot is quicker to read than a default of the class.
+    """
 
     dialect: int | None = None
     timeout_ms: int | None = None
@@ -36,6 +39,7 @@ class Options:
     is_verbatim: bool = False
     keeps_stop_words: bool = False
     slop: int = -1
+    """How many other words may stand between those of the query, or -1 for any number."""
     in_order: bool = False
     allows_some_shards: bool = False
     needs_all_shards: bool = False
@@ -57,10 +61,12 @@ class Options:
             elif keyword in _REFUSED_BY:
                 raise CommandError(f"{keyword.decode()} is not supported on {_REFUSED_BY[keyword]}")
             else:
-                word, position = shown(words.previous()), words.position
+                word = shown(words.previous())
+                position = words.position
                 raise CommandError(f"Unknown argument `{word}` at position {position} for <main>")
 
     def read_dialect(self, words: Words) -> None:
+        """Read the number after DIALECT, which must be from 1 to `MAX_DIALECT`."""
         if not words:
             raise CommandError("Need an argument for DIALECT")
         self.dialect = to_whole(words.take("DIALECT"))
@@ -68,6 +74,7 @@ class Options:
             raise CommandError(f"DIALECT requires a non negative integer >=1 and <= {MAX_DIALECT}")
 
     def read_timeout(self, words: Words) -> None:
+        """Read the milliseconds after TIMEOUT."""
         if not words:
             raise CommandError("Need argument for TIMEOUT")
         self.timeout_ms = to_whole(words.take("TIMEOUT"))
@@ -75,6 +82,7 @@ class Options:
             raise CommandError("TIMEOUT requires a non negative integer")
 
     def read_parameters(self, words: Words) -> None:
+        """Read the counted names and values of PARAMS."""
         pairs = words.counted("PARAMS")
         if self.parameters:
             raise CommandError("Multiple PARAMS are not allowed. Parameters can be defined only once")
@@ -87,6 +95,7 @@ class Options:
             parameters[name] = value
 
     def read_scorer(self, words: Words) -> None:
+        """Read the name after SCORER. One that only Redis has gets another error than an unknown one."""
         name = words.take("SCORER")
         if name not in SCORERS:
             is_known = name == b"BM25STD.NORM"
@@ -140,7 +149,8 @@ def read_limit(words: Words) -> tuple[int, int]:
     """Return the offset and the count."""
     if len(words) < 2:
         raise CommandError("LIMIT requires two arguments")
-    offset, count = to_whole(words.take("LIMIT")), to_whole(words.take("LIMIT"))
+    offset = to_whole(words.take("LIMIT"))
+    count = to_whole(words.take("LIMIT"))
     if offset is None or count is None:
         raise CommandError("LIMIT needs two numeric arguments")
     return offset, count
@@ -148,7 +158,8 @@ def read_limit(words: Words) -> tuple[int, int]:
 
 def read_aliased(words: Words, option: str) -> list[tuple[bytes, bytes]]:
     """Read a counted list of `path [AS name]`. Returns each path and name. The first of a name wins."""
-    paths, result = words.counted(option), list[tuple[bytes, bytes]]()
+    paths = words.counted(option)
+    result = list[tuple[bytes, bytes]]()
     remaining = iter(paths)
     for path in remaining:
         if not result or path not in (b"AS", b"as", b"As", b"aS"):

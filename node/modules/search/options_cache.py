@@ -14,8 +14,10 @@ T = TypeVar("T", bound=Options)
 
 
 class OptionsCache(Generic[T]):
+    """Caches parsed options by their words, apart from the arguments of PARAMS."""
+
     def __init__(self, parse: Callable[..., T], max_entries: int = MAX_ENTRIES) -> None:
-        """`parse` takes one or more tuples of words. No option may span two of them."""
+        """Cache the results of `parse`, which takes one or more tuples of words. No option may span two."""
         self._parse = parse
         self._whole = ParseCache[T](parse, max_entries)
         self._around_parameters = ParseCache(self._parse_around_parameters, max_entries)

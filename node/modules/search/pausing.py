@@ -15,6 +15,7 @@ MAX_PAUSED = 32
 
 
 def with_pauses(call: Call, parse: Callable[[], Search], attempt: Callable[[Call, Search], Reply]) -> Reply:
+    """Parse a search and attempt it. If it runs out of time for one piece, go on in steps."""
     search = parse()
     if not call.can_wait or call.shared_data(Catalog).paused_searches >= MAX_PAUSED:
         return attempt(call, search)
@@ -34,11 +35,13 @@ def _go_on(
     attempt: Callable[[Call, Search], Reply],
     spent_ns: int,
 ) -> Steps:
-    """If the query's index is replaced, it starts again.
+    """Continue a search whose attempt gave up: run its `steps` with pauses, and then attempt it again.
 
-    Only its own time counts for its timeout, without the usual length of each further attempt that gives up.
+    If the query's index is replaced, it is parsed again and runs without a pause. Only its own time counts
+    for its timeout, without the usual length of each further attempt that gives up.
     """
-    index, timeout_ns = search.db.index_of(search.entry), search.timeout_ms * 1_000_000
+    index = search.db.index_of(search.entry)
+    timeout_ns = search.timeout_ms * 1_000_000
     catalog = call.shared_data(Catalog)
     catalog.paused_searches += 1
     try:
@@ -49,10 +52,11 @@ def _go_on(
             if not is_same or search.db.index_of(search.entry) is not index:
                 return attempt(call, parse())
             began_ns = call.clock_ns()
+            # 0 would mean no limit, so a query whose time is up gets one nanosecond.
             search.limit_time(call, timeout_ns and max(timeout_ns - spent_ns, 1))
             if timeout_ns and spent_ns > timeout_ns:
                 raise CommandError("Timeout limit was reached")
-            if next(steps, True):
+            if next(steps, True):  # a step yields None, so this holds once they are exhausted
                 search.progress.begin_attempt()
                 try:
                     return attempt(call, search)

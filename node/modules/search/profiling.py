@@ -29,20 +29,24 @@ class _Trace:
     """One shard's measurements. A processor's time leaves out that of the processors that it calls."""
 
     def __init__(self, call: Call, request: QueryRequest) -> None:
-        self._clock_ns, self._is_knn = call.clock_ns, request.nearest is not None
+        self._clock_ns = call.clock_ns
+        self._is_knn = request.nearest is not None
         self._sees_all = call.key_limits(request.definition.prefixes).permits is None
         self._top: Meter | None = None
         self._counted_ns = 0
+        """The time that all meters have been charged so far."""
         self.index = Meter(b"Index")
         self.processors = [self.index]
 
     def planner(self, *arguments: Any) -> MeasuringPlanner:
+        """Create a planner whose steps are measured. The first one's meters go into the reply."""
         planner = MeasuringPlanner(self._clock_ns, *arguments)
         self._top = self._top or planner.top  # later rounds only test the documents that have changed
         return planner
 
     @contextmanager
     def timing(self, meter: Meter) -> Iterator[None]:
+        """Charge the meter for the time of a block, without what nested blocks charge to theirs."""
         began_ns = self._clock_ns() - self._counted_ns
         yield
         own_ns = self._clock_ns() - self._counted_ns - began_ns
@@ -50,6 +54,7 @@ class _Trace:
         self._counted_ns += own_ns
 
     def measured(self, meter: Meter, rows: Stream) -> Stream:
+        """Pass a stream on, and charge the meter for its rows and for the time that producing them takes."""
         while True:
             with self.timing(meter):
                 item = next(rows, _END)
@@ -59,6 +64,7 @@ class _Trace:
             yield item
 
     def reply(self) -> dict[bytes, Any]:
+        """Return the profile of this shard's iterators and result processors, in Redis's terms."""
         top = self._top or Meter(b"")
         root = top.children[0] if top.children else Meter(b"EMPTY")
         if self._is_knn:
@@ -73,6 +79,8 @@ class _Trace:
 
 
 class _ProfiledSearch(Search):
+    """An FT.SEARCH that measures its matching, sorting and loading."""
+
     def __init__(self, call: Call, name: bytes, words: Sequence[bytes]) -> None:
         super().__init__(call, name, words)
         self.trace = _Trace(call, self)
@@ -80,7 +88,9 @@ class _ProfiledSearch(Search):
         self._sorted_at_ns: int | None = None
 
     def part(self, call: Call) -> Part:
-        trace, began_ns = self.trace, call.clock_ns()
+        """Return this shard's part. The time that neither sorting nor loading took is the index's."""
+        trace = self.trace
+        began_ns = call.clock_ns()
         total, rows = super().part(call)
         ended_ns = call.clock_ns()
         if self._sorted_at_ns is not None:
@@ -90,18 +100,23 @@ class _ProfiledSearch(Search):
         return [total, rows]
 
     def _first(self, call: Call, matches: Matches, count: int) -> tuple[list[int], list[Any]]:
-        began_ns, first = call.clock_ns(), super()._first(call, matches, count)
+        """Pick the best matches as `Search` does, and record the time as that of the sorter."""
+        began_ns = call.clock_ns()
+        first = super()._first(call, matches, count)
         self._sorted_at_ns = call.clock_ns()
         self.trace.processors.append(Meter(b"Sorter", {}, self._sorted_at_ns - began_ns, len(first[0])))
         return first
 
 
 class ProfiledAggregation(Aggregation):
+    """An FT.AGGREGATE that measures its matching, its loading and each stage."""
+
     part = b"PROFILE-PART"
 
     def __init__(self, call: Call, name: bytes, words: Sequence[bytes]) -> None:
         super().__init__(call, name, words)
-        self._trace, self._loader = _Trace(call, self), Meter(b"Loader")
+        self._trace = _Trace(call, self)
+        self._loader = Meter(b"Loader")
         self.new_planner = self._trace.planner
         self._meters: dict[int, Meter] = {}
         """For each stage that runs on this node."""
@@ -125,11 +140,13 @@ class ProfiledAggregation(Aggregation):
 
     def profile(self) -> dict[bytes, Any]:
         trace = self._trace
-        trace.index.count, trace.processors[1:] = self.found, [self._loader, *self.stage_meters]
+        trace.index.count = self.found
+        trace.processors[1:] = [self._loader, *self.stage_meters]
         return super().profile() | trace.reply()
 
 
 def _kind_of(stage: Stage) -> bytes:
+    """Return Redis's name for the result processor that does the work of a stage."""
     if isinstance(stage, Arrange):
         return b"Sorter" if stage.keys else b"Pager/Limiter"
     return _STAGES.get(type(stage), b"Loader")
@@ -139,10 +156,12 @@ answer_profiled = partial(answer_in_steps, kind=ProfiledAggregation)
 
 
 def ft_profile(call: Call, name: bytes, *arguments: bytes) -> Reply:
+    """Run a search or an aggregation, and return its results with a profile of each shard."""
     kind, words = _profiled(arguments)
     if kind == b"SEARCH":
         return profile_at_once(call, name, *arguments)
-    started_ns, query = call.clock_ns(), ProfiledAggregation(call, name, words)
+    started_ns = call.clock_ns()
+    query = ProfiledAggregation(call, name, words)
 
     def finish(results: Reply) -> Reply:
         if query.shard_profiles:
@@ -165,13 +184,19 @@ def _profiled(arguments: Sequence[bytes]) -> tuple[bytes, Sequence[bytes]]:
 
 
 def profile_at_once(call: Call, name: bytes, *arguments: bytes) -> Reply:
-    """Only a node of an earlier release asks for an aggregation in this way. It merges the parts itself."""
-    (kind, words), clock = _profiled(arguments), call.clock_ns
+    """Profile a query without pauses, and merge the shards' results and times.
+
+    That is the way of every search. Only a node of an earlier release asks for an aggregation in this way. It
+    merges the parts itself.
+    """
+    kind, words = _profiled(arguments)
+    clock = call.clock_ns
     started_ns = clock()
     request = _ProfiledSearch(call, name, words) if kind == b"SEARCH" else Aggregation(call, name, words)
     parsing_ms = (clock() - started_ns) / 1e6
 
     def part() -> list[object]:
+        """Return this shard's results, and its times."""
         start_ns = clock()
         found = request.part(call) if isinstance(request, Search) else former_part(request)
         total_ms = parsing_ms + (clock() - start_ns) / 1e6
@@ -189,6 +214,7 @@ def profile_at_once(call: Call, name: bytes, *arguments: bytes) -> Reply:
 def _with_profile(
     call: Call, results: Reply, shards: Sequence[Reply], started_ns: int, stages: Sequence[Meter] = ()
 ) -> Reply:
+    """Combine a query's results with the profiles of the shards and of this node, the coordinator."""
     coordinator: dict[bytes, Reply] = {b"Total Coordinator time": (call.clock_ns() - started_ns) / 1e6}
     if stages:
         coordinator[b"Result processors profile"] = [meter.reply() for meter in stages]

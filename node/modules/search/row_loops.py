@@ -15,8 +15,10 @@ from shoal.node.modules.search.rows.layout import KEY_NAME, Layout
 from shoal.node.modules.search.words import exact, rounded, to_number
 from shoal.plugin import Budget, CommandError, Database
 
-_ROWS_PER_CHECK, _BYTES_PER_CHECK = 64, 128 << 10
-_FIELD_BYTES, _FIELD_WORK = 16, 64
+_ROWS_PER_CHECK = 64
+_BYTES_PER_CHECK = 128 << 10
+_FIELD_BYTES = 16
+_FIELD_WORK = 64
 _SMALL_INTEGERS = [b"%d" % each for each in range(1000)]
 """Most counts are among them."""
 _TOO_LARGE = "The fields of RETURN need more memory than search-max-aggregate-memory allows"
@@ -37,9 +39,15 @@ def read_rows(
     """
     payloads: list[Any] = [None] * len(keys)
     contents = []
-    is_json, is_whole, fields, hidden = layout.is_json, layout.is_whole, layout.fields, layout.hidden
-    names, payload_field, view_hash = layout.distances, layout.payload_field, db.view_hash
-    held, work = 0, 0
+    is_json = layout.is_json
+    is_whole = layout.is_whole
+    fields = layout.fields
+    hidden = layout.hidden
+    names = layout.distances
+    payload_field = layout.payload_field
+    view_hash = db.view_hash
+    held = 0  # the bytes of all fields so far
+    work = 0  # since the last check of the timeout
     for number, key in enumerate(keys):
         if (number + 1) % _ROWS_PER_CHECK == 0:
             budget.check()
@@ -47,7 +55,7 @@ def read_rows(
         contents.append(content)
         for name in names:
             distance = distances[name][number]
-            if distance == distance:
+            if distance == distance:  # NaN if that search has not found the document
                 content += name, layout.show_distance(distance)
         if not layout.needs_documents:
             continue
@@ -61,7 +69,8 @@ def read_rows(
             elif text is not None and is_numeric and not text.isdigit():
                 text = _normalized(text)
             size = 0 if text is None else _FIELD_BYTES + len(name) + len(text)
-            held, work = held + size, work + size + _FIELD_WORK
+            held += size
+            work += size + _FIELD_WORK
             if work > _BYTES_PER_CHECK:
                 work = 0
                 budget.check()
@@ -87,6 +96,7 @@ def _without(hidden: list[bytes], content: list[bytes]) -> list[bytes]:
 
 
 def _normalized(text: bytes) -> bytes:
+    """Print the text of a NUMERIC field in its canonical form. Text that is no number stays as it is."""
     number = to_number(text)
     return text if number is None else exact(number)
 
@@ -94,11 +104,16 @@ def _normalized(text: bytes) -> bytes:
 def lead_with(
     name: bytes, path: bytes, values: list[Any], contents: list[Any], distance_names: list[bytes]
 ) -> None:
-    """Put the field of SORTBY right after each row's distances. A hash also gets it by its AS name."""
+    """Move the field of SORTBY right after the distances in each row's alternating names and values.
+
+    If a row has it only under its `path`, the sort value is inserted under its `name` too.
+    """
     for number, content in enumerate(contents):
         if not content:
             continue
-        names, place, value = content[::2], 0, values[number]
+        names = content[::2]
+        place = 0
+        value = values[number]
         while place < len(content) and content[place] in distance_names:
             place += 2
         if name in names:
@@ -109,6 +124,7 @@ def lead_with(
 
 
 def as_map(content: list[bytes]) -> dict[bytes, Any]:
+    """Turn alternating names and values into a dict."""
     fields = {}
     for place in range(0, len(content), 2):
         fields[content[place]] = content[place + 1]
@@ -116,7 +132,7 @@ def as_map(content: list[bytes]) -> dict[bytes, Any]:
 
 
 def result_array(total: int, columns: dict[bytes, Any], count: int) -> list[Any]:
-    """Return a reply in RESP2."""
+    """Return a reply in RESP2: the total, and then the values of each of the `count` rows in turn."""
     return [total, *[column[number] for number in range(count) for column in columns.values()]]
 
 
@@ -174,6 +190,7 @@ def column_size(column: Any) -> int:
 
 
 def replies_of(column: Any) -> list[Any]:
+    """Return the values of a column as a reply shows them."""
     if isinstance(column, ndarray):
         return _rounded_numbers(column.tolist())
     return [value if type(value) is bytes else as_reply(value) for value in values_of(column)]

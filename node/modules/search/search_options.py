@@ -22,11 +22,14 @@ from shoal.node.modules.search.showing.styles import Styles
 from shoal.node.modules.search.words import Words, shown, to_number
 from shoal.plugin import CommandError
 
-MAX_FILTERS, MAX_RETURNED = 4096, 50_000
+MAX_FILTERS = 4096
+MAX_RETURNED = 50_000
 
 
 @dataclass(slots=True, eq=False)
 class SearchOptions(Options):
+    """The parsed options of an FT.SEARCH. Requests with the same options share one object."""
+
     offset: int = 0
     limit: int = 10
     has_limit: bool = False
@@ -51,6 +54,7 @@ class SearchOptions(Options):
         self.has_limit = True
 
     def read_sort(self, words: Words) -> None:
+        """Read the field of SORTBY, and its optional direction."""
         if not words:
             raise CommandError("Bad SORTBY arguments")
         if self.sort_by is not None:
@@ -61,6 +65,7 @@ class SearchOptions(Options):
             raise CommandError("SORTBY MAX is not supported by FT.SEARCH")
 
     def read_returned(self, words: Words) -> None:
+        """Read the fields of RETURN, which may be repeated. `RETURN 0` means NOCONTENT."""
         self.returned = self.returned or []
         self.returned += read_aliased(words, "RETURN")
         self.no_content |= not self.returned
@@ -68,7 +73,9 @@ class SearchOptions(Options):
             raise CommandError(f"RETURN has more than {MAX_RETURNED} fields")
 
     def read_style(self, words: Words) -> None:
-        clause, self.styles = words.previous().upper().decode(), self.styles or Styles()
+        """Read the arguments of HIGHLIGHT or SUMMARIZE, whichever was the last word."""
+        clause = words.previous().upper().decode()
+        self.styles = self.styles or Styles()
         try:
             self.styles.read(clause, words)
         except CommandError:
@@ -78,10 +85,14 @@ class SearchOptions(Options):
         self.expands_json = read_format(words)
 
     def read_filter(self, words: Words) -> None:
+        """Read `field low high` after FILTER. A bound that begins with `(` is exclusive."""
         if len(words) < 3:
             raise CommandError("FILTER requires 3 arguments")
-        field, low, high = words.take("FILTER"), words.take("FILTER"), words.take("FILTER")
-        lowest, highest = to_number(low.removeprefix(b"(")), to_number(high.removeprefix(b"("))
+        field = words.take("FILTER")
+        low = words.take("FILTER")
+        high = words.take("FILTER")
+        lowest = to_number(low.removeprefix(b"("))
+        highest = to_number(high.removeprefix(b"("))
         if lowest is None or highest is None:
             raise CommandError(
                 f"Bad lower range: {shown(low)}" if lowest is None else f"Bad upper range: {shown(high)}"
@@ -89,6 +100,7 @@ class SearchOptions(Options):
         self._add_filter(Range(field, lowest, highest, low.startswith(b"("), high.startswith(b"(")))
 
     def read_geo_filter(self, words: Words) -> None:
+        """Read `field longitude latitude radius unit` after GEOFILTER."""
         if len(words) < 5:
             raise CommandError("GEOFILTER requires 5 arguments")
         field = words.take("GEOFILTER")
@@ -127,7 +139,7 @@ _SWITCHES = {
 
 
 def _parse_options(*parts: tuple[bytes, ...]) -> SearchOptions:
-    """No option may span two parts."""
+    """Parse the words after the query. No option may span two of the `parts`."""
     options = SearchOptions()
     for words in parts:
         options.read(Words(words), _READERS, _SWITCHES)

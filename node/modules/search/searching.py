@@ -48,14 +48,17 @@ _MAX_RANKED = 10_000
 
 
 class Search(QueryRequest):
+    """One FT.SEARCH. Each shard runs `part`, and the node that was asked runs `merge`."""
+
     _heats: Heats | None = None
 
     def __init__(self, call: Call, name: bytes, words: Sequence[bytes]) -> None:
-        """`words` are the query and the options."""
+        """Parse and check the request. `words` are the query and the options."""
         if not words:
             raise CommandError("No query string provided")
         options, parameters = options_of(tuple(words[1:]))
-        self.options, self.words = options, words
+        self.options = options
+        self.words = words
         super().__init__(call, name, words[0], options, None, parameters)
         self.limit = search_limit(self.max_results, options.offset, options.limit, is_given=options.has_limit)
         if options.filters:
@@ -72,6 +75,7 @@ class Search(QueryRequest):
         if options.expands_json:
             check_expandable(call, self.definition)
         self._as_arrays = self.definition.is_json and (self.dialect >= 3 or options.expands_json)
+        """Whether a reply shows all values of a JSON path, as an array."""
         self._styled: Styled | None = None
         if options.styles is not None and not options.no_content:
             self._styled = styled_fields(self.definition, options.styles, options.returned)
@@ -84,6 +88,11 @@ class Search(QueryRequest):
     # --- on each shard -----------------------------------------------------------------------------
 
     def part(self, call: Call) -> Part:
+        """Return the number of this node's matches, and its best rows up to the end of the page.
+
+        If there are no other shards, the rows before the offset are not read, and empty ones stand in for
+        them.
+        """
         has_shards = is_spread(call)
         skipped = 0 if has_shards else self.options.offset
         total, columns = self._best(call, skipped, has_shards=has_shards)
@@ -91,22 +100,30 @@ class Search(QueryRequest):
         return [total, [*unread, *zip(*columns, strict=True)]]
 
     def _best(self, call: Call, skipped: int, *, has_shards: bool) -> tuple[int, Columns]:
-        """Return the number of matches, and the best rows but the first few. What nobody reads is None."""
+        """Return the number of matches, and the columns of the best rows without the first `skipped`.
+
+        A column that neither the reply nor the merge needs has only None.
+        """
         options = self.options
         wanted = options.offset + self.limit if self.limit else 0
         needs_scores = wanted > 0 and (options.with_scores or options.sort_by is None)
         matches = find_matches(call, self, options, needs_scores)
-        ids, total, index = matches.ids, len(matches.ids), matches.index
+        ids = matches.ids
+        total = len(matches.ids)
+        index = matches.index
         if has_shards and self.nearest is not None:
             wanted = total  # only the merge knows which of them are among the nearest
         if total <= skipped or not wanted:
             return total, _NO_ROWS
         positions, sort_values = self._first(call, matches, wanted)
         if skipped:
-            positions, sort_values = positions[skipped:], sort_values[skipped:]
+            positions = positions[skipped:]
+            sort_values = sort_values[skipped:]
         keys, distances = match_loops.page_of(index.keys, ids, matches.distances, positions)
+        # The columns share one list of None, so each is replaced and never changed.
         columns: list[list[Any]] = [[None] * len(keys)] * EXPLANATION
-        columns[KEY], columns[SORT_VALUE] = keys, sort_values
+        columns[KEY] = keys
+        columns[SORT_VALUE] = sort_values
         if has_shards or options.with_scores:
             scores = matches.scores
             columns[SCORE] = (
@@ -140,8 +157,10 @@ class Search(QueryRequest):
 
     def _first(self, call: Call, matches: Matches, count: int) -> tuple[list[int], list[Any]]:
         """Return the positions of the best matches, and the values by which they are sorted."""
-        name, is_descending = self.options.sort_by, self.options.is_descending
-        ids, index = matches.ids, matches.index
+        name = self.options.sort_by
+        is_descending = self.options.is_descending
+        ids = matches.ids
+        index = matches.index
         if name is None:
             scores = matches.scores if isinstance(matches.scores, np.ndarray) else None
             positions, _ = first_matches(scores, True, ids, index.serials, False, count)
@@ -156,8 +175,15 @@ class Search(QueryRequest):
     def _first_by_text(
         self, call: Call, index: SearchIndex, ids: Ids, name: bytes, count: int
     ) -> tuple[Ids, list[Any]]:
+        """Return the positions in `ids` of the first `count` matches by a field, and their values.
+
+        There are three ways. If many matches share few strings, only the distinct strings are sorted. If a
+        few of many matches are wanted, `_finalists` narrows them down first. Otherwise all values are
+        compared.
+        """
         serials = -index.serials[ids] if self.options.is_descending else index.serials[ids]
-        sort_values, is_descending = index.sort_values.get(name), self.options.is_descending
+        sort_values = index.sort_values.get(name)
+        is_descending = self.options.is_descending
         if (
             sort_values is not None
             and len(ids) > FIRST_BATCH
@@ -178,8 +204,15 @@ class Search(QueryRequest):
         return among[positions], list(map(values.__getitem__, positions.tolist()))
 
     def _finalists(self, call: Call, index: SearchIndex, ids: Ids, name: bytes, count: int) -> Mask:
+        """Return for each document whether it may be among the first `count`.
+
+        The documents are ranked in batches ("heats"), between which the query may pause. One that has `count`
+        others ahead of it in its own batch is out.
+        """
+
         def places(some: Ids) -> Ids:
-            serials, is_descending = index.serials[some], self.options.is_descending
+            serials = index.serials[some]
+            is_descending = self.options.is_descending
             values = self._sort_values(call, index, some, name)
             return heats.run(values, -serials if is_descending else serials, is_descending)
 
@@ -187,9 +220,14 @@ class Search(QueryRequest):
         return heats.finalists(self.progress.for_documents(Heats, index, ids, places), count)
 
     def _sort_values(self, call: Call, index: SearchIndex, ids: Ids, name: bytes) -> list[Any]:
+        """Return each document's value in a field, from the index if it is SORTABLE, or else from the key.
+
+        It is None if the field is missing or has expired.
+        """
         if name in index.sort_values:
             return index.expiries.live_values(name, ids, call.now_ms, index.sort_values[name].of(ids))
-        field, values = self.definition.by_name[name], list[Any]()
+        field = self.definition.by_name[name]
+        values = list[Any]()
         for number, key in enumerate(map(index.keys.__getitem__, ids.tolist())):
             if number % _ROWS_PER_CHECK == 0:
                 self.check()
@@ -202,7 +240,9 @@ class Search(QueryRequest):
         return index.expiries.live_values(name, ids, call.now_ms, values)
 
     def _layout(self) -> Layout:
-        options, layout = self.options, self.options.layout
+        """Return which fields the rows show. That is cached with the options, unless names are very long."""
+        options = self.options
+        layout = self.options.layout
         if layout is None or not layout.is_for(self.definition, self.distance_names):
             layout = Layout(
                 self.definition,
@@ -219,13 +259,16 @@ class Search(QueryRequest):
     # --- on the node that was asked ----------------------------------------------------------------
 
     def merge(self, call: Call, parts: Sequence[Part]) -> Reply:
+        """Merge the parts of the shards, and reply with the page that LIMIT selects."""
         options = self.options
         total, rows = parts[0] if len(parts) == 1 else self._merged(parts)
         page = rows[options.offset : options.offset + self.limit]
         return self._reply(call, total, list(zip(*page, strict=True)) or _NO_ROWS)
 
     def _reply(self, call: Call, total: int, page: Columns) -> Reply:
-        options, count = self.options, len(page[KEY])
+        """Build the reply from the columns of a page: a flat array in RESP2, and a map in RESP3."""
+        options = self.options
+        count = len(page[KEY])
         columns = {b"id": page[KEY]}
         if options.explains_scores:
             columns[b"score"] = list(map(_explained, page[SCORE], page[EXPLANATION]))
@@ -249,8 +292,12 @@ class Search(QueryRequest):
         return results | {b"format": b"EXPAND"} if options.expands_json else results
 
     def _merged(self, parts: Sequence[Part]) -> tuple[int, list[Row]]:
-        """The order agrees with that within each part, so that pages neither overlap nor leave gaps."""
-        total, rows = sum(part[0] for part in parts), [row for part in parts for row in part[1]]
+        """Return the total number of matches, and the rows of all parts in order. Missing values come last.
+
+        The order agrees with that within each part, so that pages neither overlap nor leave gaps.
+        """
+        total = sum(part[0] for part in parts)
+        rows = [row for part in parts for row in part[1]]
         if self.nearest is not None:
             rows = sorted(rows, key=lambda row: (row[DISTANCE], row[KEY]))[: self.nearest.count]
             total = len(rows)
@@ -263,6 +310,7 @@ class Search(QueryRequest):
         return total, present + [row for row in rows if row[SORT_VALUE] is None]
 
     def _expanded(self, fields: dict[bytes, bytes]) -> dict[bytes, Reply]:
+        """Decode a row's fields for FORMAT EXPAND: distances as numbers, and all but the key as JSON."""
         keys = [name for path, name in self.options.returned or () if path == KEY_NAME]
         return {
             name: float(text) if name in self.distance_names else expanded(text, self.budget)
@@ -293,4 +341,5 @@ def _ordered(content: list[bytes], places: dict[bytes, int]) -> list[bytes]:
 
 
 def _sort_key(value: bytes | float | None) -> bytes | None:
+    """Format a value for WITHSORTKEYS: `$` before a string, and `#` before a number."""
     return None if value is None else b"$" + value if isinstance(value, bytes) else b"#%.17g" % value

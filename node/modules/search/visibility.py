@@ -21,10 +21,17 @@ _SLOT_BYTES = 2048
 
 
 class Visibility:
+    """Decides which documents of an index one client's query may find."""
+
     def __init__(self, call: Call, db: Database, index: SearchIndex, budget: Budget) -> None:
-        self._call, self._db, self._index, self._budget = call, db, index, budget
+        self._call = call
+        self._db = db
+        self._index = index
+        self._budget = budget
+        # The ACL test of a key, the bitmap of the slots to answer for, and single keys to omit.
         self._permits, slots, left_out = call.key_limits(index.definition.prefixes)
         self._permits_now: Callable[[bytes], bool] | None = None
+        """The ACL test of the command that has resumed the query. See `renew`."""
         self._left_out = frozenset(left_out)
         self._slots: Mask | None = None
         if slots is not None:
@@ -44,10 +51,14 @@ class Visibility:
         return is_in_slots and key not in self._left_out and (self._permits is None or self._permits(key))
 
     def shows(self, key: bytes) -> bool:
+        """Return whether the query may find an indexed key: it has not expired, and is covered."""
         return self._is_alive(key) and self.covers(key)
 
     def accept(self, ids: Ids) -> Mask:
-        """`shows` for documents that the index had when this object was made."""
+        """Return for each document whether the query may find it.
+
+        The index must have had the documents when this object was made.
+        """
         self._budget.spend(len(ids) // 64)
         mask = self.unexpired(ids)
         if self._slots is not None:
@@ -59,18 +70,19 @@ class Visibility:
         return mask
 
     def renew(self, call: Call) -> None:
-        """Another command reads on, maybe for another user or after its rules have changed."""
-        self._call, self._permits_now = call, call.key_limits(self._index.definition.prefixes).permits
+        """Adopt the command that reads on from a cursor. Its user or its ACL rules may be different."""
+        self._call = call
+        self._permits_now = call.key_limits(self._index.definition.prefixes).permits
 
     def readable(self, ids: Ids) -> Mask | None:
-        """Which of the accepted documents may still be read. None stands for all."""
+        """Return which of the accepted documents may still be read after a pause. None stands for all."""
         if self._permits_now is None and not self._may_have_expired():
             return None
         mask = self.unexpired(ids)
         return mask if self._permits_now is None else mask & self._each(self._permits_now, ids)
 
     def unexpired(self, ids: Ids) -> Mask:
-        """A hash also ends with its last field."""
+        """Return for each document whether it is still alive. A hash also ends with its last field."""
         mask = self._unexpired_keys(ids)
         if WHOLE in self._index.expiries.counts:
             doubtful = self._index.expiries.ended(WHOLE, ids, self._call.now_ms)
@@ -78,12 +90,16 @@ class Visibility:
         return mask
 
     def _has_live_field(self, key: bytes) -> bool:
+        """Return whether a hash, all of whose fields have a TTL, has one that has not expired."""
         value: Any = self._db.stored(key)
         self._budget.spend(len(value) // 16)
         return bool(max(value.expiries.at.values()) > self._call.now_ms)
 
     def _unexpired_keys(self, ids: Ids) -> Mask:
-        """Look up the expired keys among the documents, or the reverse if that is less work."""
+        """Return for each document whether its key has not expired.
+
+        Look up the expired keys among the documents, or the reverse if that is less work.
+        """
         expired = self._db.expired_keys(len(ids) // 2)
         if expired is None:
             return self._each(self._is_alive, ids)
@@ -96,12 +112,15 @@ class Visibility:
         return expiry is None or expiry > self._call.now_ms
 
     def _by_id(self, keys: Iterable[bytes]) -> Mask:
+        """Return an array by id that is true for those of the keys that the index has."""
         mask = np.zeros(len(self._index.keys), np.bool_)
         mask[[id_ for id_ in map(self._index.ids.get, keys) if id_ is not None]] = True
         return mask
 
     def _each(self, test: Callable[[bytes], bool], ids: Ids) -> Mask:
-        mask, keys = np.empty(len(ids), np.bool_), self._index.keys
+        """Apply a test to the key of each document, in batches that are charged to the budget."""
+        mask = np.empty(len(ids), np.bool_)
+        keys = self._index.keys
         for start in range(0, len(ids), _BATCH):
             some = ids[start : start + _BATCH].tolist()
             self._budget.spend(len(some))

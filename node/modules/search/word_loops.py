@@ -20,6 +20,7 @@ _BACKSLASH = ord("\\")
 
 
 def lowered(text: bytes) -> bytes:
+    """Return UTF-8 text in lower case. Invalid bytes stay as they are."""
     if text.isascii():
         return text.lower()
     return text.decode(errors="surrogateescape").lower().encode(errors="surrogateescape")
@@ -33,10 +34,15 @@ def split_words(text: bytes) -> list[bytes]:
 
 
 def joined(words: Sequence[bytes]) -> bytes:
+    """Join words with a separator before and after each, so that a substring search finds whole words."""
     return BETWEEN_WORDS.join([b"", *words, b""])
 
 
 def joined_words(texts: Sequence[bytes], stop_words: frozenset[bytes], keeps_empty: bool) -> bytes | None:
+    """Return the words of a field's values as one `joined` string without stop words, or None if empty.
+
+    With `keeps_empty`, an empty value counts as an empty word.
+    """
     words: list[bytes] = []
     for text in texts:
         if words:
@@ -48,7 +54,7 @@ def joined_words(texts: Sequence[bytes], stop_words: frozenset[bytes], keeps_emp
 
 
 def words_of(text: bytes) -> list[bytes]:
-    """The reverse of `joined_words`."""
+    """Return the words in a result of `joined_words`, without the markers between its values."""
     words = text[1:-1].split(BETWEEN_WORDS)
     return [word for word in words if word != BETWEEN_VALUES] if BETWEEN_VALUES[0] in text else words
 
@@ -66,7 +72,8 @@ def are_among(text: bytes, starts: list[int], ends: list[int], words: set[bytes]
     """Return 1 for each part of the text that is one of the words, and 0 for the others."""
     found = bytearray(len(starts))
     for number in range(len(starts)):
-        start, end = starts[number], ends[number]
+        start = starts[number]
+        end = ends[number]
         found[number] = text[start:end] in words
     return found
 
@@ -74,7 +81,10 @@ def are_among(text: bytes, starts: list[int], ends: list[int], words: set[bytes]
 def distinct_tags(
     texts: Sequence[bytes], separator: bytes | None, keeps_case: bool, keeps_empty: bool
 ) -> bytes | tuple[bytes, ...] | None:
-    """One tag needs no tuple."""
+    """Split a field's values into tags, and return the distinct ones.
+
+    The result is None for no tags, the tag itself for one, and otherwise a tuple.
+    """
     tags: dict[bytes, None] = {}
     for text in texts:
         for tag in [each.strip() for each in text.split(separator)] if separator else [text]:
@@ -85,13 +95,18 @@ def distinct_tags(
 
 
 def stem_terms(words: list[bytes], stems: Mapping[bytes, bytes]) -> list[bytes]:
-    """Return the further terms under which the words are indexed."""
+    """Return the term of each word's stem. A word that is its own stem has none."""
     return [term for term in [stems[word] for word in words] if term]
 
 
 def count_terms(entries: dict[bytes, int], terms: list[bytes], bits: int, weight: int, top: int) -> int:
-    """Set `bits` in the entry of each term, and add to its frequency. Returns the highest one, or `top`."""
-    first, top = bits | weight, max(top, weight)
+    """Count each occurrence of a term in a document's `entries`.
+
+    This sets `bits` in the term's entry, and adds `weight` to the frequency in its low 16 bits, unless that
+    would overflow. Returns the highest of these frequencies, `weight` and `top`.
+    """
+    first = bits | weight
+    top = max(top, weight)
     for term in terms:
         if term not in entries:
             entries[term] = first
@@ -105,14 +120,19 @@ def count_terms(entries: dict[bytes, int], terms: list[bytes], bits: int, weight
 
 
 def split_parameters(words: tuple[bytes, ...]) -> tuple[tuple[bytes, ...], dict[bytes, bytes]]:
-    """Take the arguments of the first PARAMS out of a query's options, if they are few and well-formed."""
+    """Return a query's options without the arguments of PARAMS, and those as a dict.
+
+    Take the arguments of the first PARAMS out of a query's options, if they are few and well-formed.
+    """
     for at in range(1, len(words)):
         if words[at - 1] != b"PARAMS":
             continue
         count = int(words[at]) if len(words[at]) < 5 and words[at].isdigit() else 0
-        end, parameters = min(at + 1 + count, len(words)), {}
+        end = min(at + 1 + count, len(words))
+        parameters = {}
         for place in range(at + 2, end, 2):
             parameters[words[place - 1]] = words[place]
+        # The count must be even, all its words present, and no name repeated.
         if 0 < count == 2 * len(parameters):
             return words[:at] + words[end:], parameters
         break
@@ -120,4 +140,5 @@ def split_parameters(words: tuple[bytes, ...]) -> tuple[tuple[bytes, ...], dict[
 
 
 def short_pairs(parameters: Mapping[bytes, bytes], most: int) -> tuple[tuple[bytes, bytes], ...]:
+    """Return the parameters whose name and value have at most `most` bytes together, as a cache key."""
     return tuple([(name, value) for name, value in parameters.items() if len(name) + len(value) <= most])

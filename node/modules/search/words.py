@@ -45,6 +45,7 @@ def to_number(word: bytes) -> float | None:
         number = float(word)
     except ValueError:
         return None
+    # 0x5F is the underscore.
     return number if number == number and 0x5F not in word and word.strip() == word else None
 
 
@@ -59,11 +60,15 @@ def exact(number: float) -> bytes:
 
 
 def digest(words: Iterable[bytes]) -> bytes:
+    """Return a 128-bit hash of a sequence of words, in hex."""
     return sha256(b"".join(b"%d:%b" % (len(word), word) for word in words)).hexdigest()[:32].encode()
 
 
 class Words:
-    """In each method, `option` names what is being read, for the error."""
+    """A cursor over the arguments of a command. Its length is the number of words that remain.
+
+    In each method, `option` names what is being read, for the error.
+    """
 
     __slots__ = ("_words", "position")
 
@@ -96,6 +101,7 @@ class Words:
         return is_next
 
     def take(self, option: str) -> bytes:
+        """Take the next word as it is. Raises an error at the end."""
         try:
             word = self._words[self.position]
         except IndexError:
@@ -104,6 +110,7 @@ class Words:
         return word
 
     def count(self, option: str, minimum: int = 0, maximum: int = 2**63) -> int:
+        """Take an integer that is not negative, from `minimum` to `maximum`."""
         word = self.take(option)
         count = to_whole(word)
         if count is None:
@@ -119,6 +126,7 @@ class Words:
         return number
 
     def choice(self, option: str, choices: Sequence[bytes]) -> bytes:
+        """Take a word that must be one of the `choices`, and return it in upper case."""
         word = self.take(option).upper()
         if word not in choices:
             raise bad_arguments(option, UNKNOWN)

@@ -27,21 +27,32 @@ from shoal.node.modules.time_series import sample_casts
 
 _ALL = 0xFFFFFFFFFFFFFFFF
 _ONE = 1
+"""In C, this has 64 bits, so it can be shifted further than a literal."""
 _WIDTHS = b"\x00\x05\x08\x0b\x0f\x20\x40"
+"""The bits of a change of the step, by the number of ones in its prefix."""
 _WIDEST = 6
 _MAX_LEADING = 31
 _PLACE_BITS = 11
+"""The bits that give a value's new place: the number of leading zeros and the length."""
 _MAX_VALUE_BITS = 2 + _PLACE_BITS + 64
 _GROWTH = 32
-_NO_WORDS, _ONE_WORD, _ONE_DOUBLE = array("Q"), array("Q", [0]), array("d", [0])
+_NO_WORDS = array("Q")
+_ONE_WORD = array("Q", [0])
+_ONE_DOUBLE = array("d", [0])
 """Copying an array is much quicker than calling its class."""
 
 
 class Chunk:
-    """`size` is the number of bytes at which it is full. Only the bytes in use are allocated."""
+    """Samples in rising order, as a stream of `bits` bits: `full_words`, followed by `last_word`.
+
+    `size` is the number of bytes at which it is full. Only the bytes in use are allocated. `step` is the
+    distance between the last two timestamps. `leading` and `trailing` are the current *place* of a value's
+    changed bits: the number of zeros that are left out before and after them.
+    """
 
     def __init__(self, size: int, is_compressed: bool) -> None:
-        self.size, self.is_compressed = size, is_compressed
+        self.size = size
+        self.is_compressed = is_compressed
         self.full_words = _NO_WORDS[:]
         self.count = self.bits = self.last_word = 0
         self.first_time = self.last_time = self.step = 0
@@ -53,13 +64,21 @@ class Chunk:
 
     def copied(self) -> Chunk:
         copy = Chunk(self.size, self.is_compressed)
-        copy.full_words, copy.last_word = self.full_words[:], self.last_word
-        copy.count, copy.bits = self.count, self.bits
-        copy.first_time, copy.last_time, copy.step = self.first_time, self.last_time, self.step
-        copy.first_value, copy.last_value = self.first_value, self.last_value
-        copy.leading, copy.trailing = self.leading, self.trailing
-        copy._last_width, copy._earlier_value = self._last_width, self._earlier_value
-        copy._earlier_leading, copy._earlier_trailing = self._earlier_leading, self._earlier_trailing
+        copy.full_words = self.full_words[:]
+        copy.last_word = self.last_word
+        copy.count = self.count
+        copy.bits = self.bits
+        copy.first_time = self.first_time
+        copy.last_time = self.last_time
+        copy.step = self.step
+        copy.first_value = self.first_value
+        copy.last_value = self.last_value
+        copy.leading = self.leading
+        copy.trailing = self.trailing
+        copy._last_width = self._last_width
+        copy._earlier_value = self._earlier_value
+        copy._earlier_leading = self._earlier_leading
+        copy._earlier_trailing = self._earlier_trailing
         return copy
 
     def append(self, time: int, value: float) -> bool:
@@ -72,8 +91,10 @@ class Chunk:
         elif self.count and not self._compress(time, value):
             return False
         if not self.count:
-            self.first_time, self.first_value = time, value
-        self.last_time, self.last_value = time, value
+            self.first_time = time
+            self.first_value = value
+        self.last_time = time
+        self.last_value = value
         self.count += 1
         return True
 
@@ -85,7 +106,8 @@ class Chunk:
         elif self.count > 1:
             self._take_back(self._last_width)
             self.last_value = self._earlier_value
-            self.leading, self.trailing = self._earlier_leading, self._earlier_trailing
+            self.leading = self._earlier_leading
+            self.trailing = self._earlier_trailing
             if self.bits + self._width_of(value) > self.size * 8:
                 self.size += _GROWTH
             self._put_value(value)
@@ -94,10 +116,12 @@ class Chunk:
         self.last_value = value
 
     def _compress(self, time: int, value: float) -> bool:
+        """Write the two fields of a sample that is not the first. Returns False if there is no room."""
         step = time - self.last_time
         change = (step - self.step) & _ALL
         ones = _ones_for(change)
-        prefix, width = min(ones + 1, _WIDEST), _WIDTHS[ones]
+        prefix = min(ones + 1, _WIDEST)
+        width = _WIDTHS[ones]
         room = self.size * 8 - self.bits - prefix - width
         if room < _MAX_VALUE_BITS and room < self._width_of(value):
             return False
@@ -108,11 +132,15 @@ class Chunk:
         return True
 
     def _moves(self, before: int, after: int) -> bool:
-        """Whether bits with these numbers of zeros around them get a place of their own."""
+        """Whether changed bits with these numbers of zeros around them get a new place.
+
+        They do if they do not fit in the current one, or if the new one saves as many bits as it costs.
+        """
         is_outside = before < self.leading or after < self.trailing
         return is_outside or before + after >= self.leading + self.trailing + _PLACE_BITS
 
     def _width_of(self, value: float) -> int:
+        """Return the number of bits that `_put_value` would write."""
         changed = sample_casts.bits_of(value) ^ sample_casts.bits_of(self.last_value)
         if not changed:
             return 1
@@ -123,14 +151,19 @@ class Chunk:
         return 2 + 64 - self.leading - self.trailing
 
     def _put_value(self, value: float) -> None:
-        start, self._earlier_value = self.bits, self.last_value
-        self._earlier_leading, self._earlier_trailing = self.leading, self.trailing
+        """Write a value's XOR with the last one, and keep what `replace_last` needs to undo that."""
+        start = self.bits
+        self._earlier_value = self.last_value
+        self._earlier_leading = self.leading
+        self._earlier_trailing = self.trailing
         changed = sample_casts.bits_of(value) ^ sample_casts.bits_of(self.last_value)
         if changed:
             before = min(sample_casts.leading_zeros(changed), _MAX_LEADING)
             after = sample_casts.trailing_zeros(changed)
             if self._moves(before, after):
-                self.leading, self.trailing = before, after
+                self.leading = before
+                self.trailing = after
+                # From the low end: two ones, the leading zeros, and the length less one.
                 self._put(3 | before << 2 | (63 - before - after) << 7, 2 + _PLACE_BITS)
             else:
                 self._put(1, 2)
@@ -140,23 +173,26 @@ class Chunk:
         self._last_width = self.bits - start
 
     def _take_back(self, width: int) -> None:
+        """Remove the last `width` bits."""
         self.bits -= width
         while len(self.full_words) > self.bits >> 6:
             self.last_word = self.full_words.pop()
         self.last_word = _low_bits(self.last_word, self.bits & 63)
 
     def _put(self, number: int, width: int) -> None:
+        """Append a number of `width` bits, up to 64. It must have no higher bit set."""
         used = self.bits & 63
         self.last_word |= number << used & _ALL
         if used + width >= 64:
             self.full_words.append(self.last_word)
-            self.last_word = number >> 64 - used if used else 0
+            self.last_word = number >> (64 - used) if used else 0
         self.bits += width
 
     def last_sample(self) -> tuple[int, float] | None:
         return (self.last_time, self.last_value) if self.count else None
 
     def words(self) -> array[int]:
+        """Return a copy of all words, including an incomplete last one."""
         words = self.full_words[:]
         if self.bits & 63:
             words.append(self.last_word)
@@ -176,23 +212,27 @@ class Chunk:
 
 
 def _ones_for(change: int) -> int:
+    """Return the number of ones in the prefix of the shortest field for a signed change of the step."""
     if not change:
         return 0
     for ones in range(1, _WIDEST):
         width = _WIDTHS[ones]
-        if (change + (_ONE << width - 1)) & _ALL < _ONE << width:
+        # Adding half of the field's range maps the numbers that fit to 0 and up.
+        if (change + (_ONE << (width - 1))) & _ALL < _ONE << width:
             return ones
     return _WIDEST
 
 
 def _low_bits(word: int, width: int) -> int:
-    return word if width == 64 else word & (_ONE << width) - 1
+    return word if width == 64 else word & ((_ONE << width) - 1)
 
 
 def pack(times: array[int], values: array[float], size: int, is_compressed: bool) -> Chunk:
     """Return one chunk with all the samples, which is larger than `size` if it has to be."""
-    chunk, count = Chunk(size, is_compressed), min(len(times), len(values))
-    time_at, value_at = sample_casts.words(times), sample_casts.doubles(values)
+    chunk = Chunk(size, is_compressed)
+    count = min(len(times), len(values))
+    time_at = sample_casts.words(times)
+    value_at = sample_casts.doubles(values)
     for index in range(count):
         if index and time_at[index] <= chunk.last_time:
             raise ValueError("the samples are not in order")
@@ -210,46 +250,58 @@ def unpack(
     rest: int = 0,
     rest_bits: int = 0,
 ) -> tuple[array[int], array[float]]:
-    """Decode `count` samples, of which the first is given. RESTORE lets clients send any words.
+    """Decode `count` samples, of which the first is given. `rest` has the bits after the last whole word.
 
-    `rest` has the bits after the last whole word.
+    RESTORE lets clients send any words, so this raises ValueError if they are too few.
     """
-    data, length = sample_casts.words(words), len(words)
+    data = sample_casts.words(words)
+    length = len(words)
+    # A compressed sample after the first takes at least two bits, and an uncompressed one two words.
     if not 0 <= count <= (length * 32 + (rest_bits >> 1) + 1 if is_compressed else length >> 1):
         raise ValueError("a chunk is too short for its samples")
     if not is_compressed:
         return words[: 2 * count : 2], array("d", words[1 : 2 * count : 2].tobytes())
-    times, values = _ONE_WORD * count, _ONE_DOUBLE * count
-    time_at, value_at = sample_casts.words(times), sample_casts.doubles(values)
+    times = _ONE_WORD * count
+    values = _ONE_DOUBLE * count
+    time_at = sample_casts.words(times)
+    value_at = sample_casts.doubles(values)
     if count:
-        time_at[0], value_at[0] = time, value
-    bits, at, step, block, trailing = sample_casts.bits_of(value), 0, 0, 0, 32
+        time_at[0] = time
+        value_at[0] = value
+    bits = sample_casts.bits_of(value)  # of the last value
+    at = 0  # the position of the next bit
+    step = 0
+    block = 0  # the length of the place of a value's changed bits
+    trailing = 32
     for index in range(1, count):
         head = sample_casts.bits_at(data, length, rest, at)
-        if head & 1:
+        if head & 1:  # the step changes
             ones = sample_casts.trailing_zeros(~head & _ALL | 1 << _WIDEST)
             at += min(ones + 1, _WIDEST)
             width = _WIDTHS[ones]
-            sign = _ONE << width - 1
+            sign = _ONE << (width - 1)  # `(number ^ sign) - sign` extends the sign of a number
             step = (
                 step + (_low_bits(sample_casts.bits_at(data, length, rest, at), width) ^ sign) - sign
             ) & _ALL
             at += width
             head = sample_casts.bits_at(data, length, rest, at)
         else:
-            at, head = at + 1, head >> 1
+            at += 1
+            head >>= 1
         at += 2 if head & 1 else 1
-        if head & 3 == 3:
-            leading, block = head >> 2 & 31, (head >> 7 & 63) + 1
+        if head & 3 == 3:  # the value's changed bits have a new place
+            leading = head >> 2 & 31
+            block = (head >> 7 & 63) + 1
             trailing = max(64 - leading - block, 0)
             at += _PLACE_BITS
-        if head & 1:
+        if head & 1:  # the value changes
             # `head` has at least 63 bits.
             head = sample_casts.bits_at(data, length, rest, at) if head & 2 or block > 61 else head >> 2
             bits ^= _low_bits(head, block) << trailing & _ALL
             at += block
         time = (time + step) & _ALL
-        time_at[index], value_at[index] = time, sample_casts.double_of(bits)
+        time_at[index] = time
+        value_at[index] = sample_casts.double_of(bits)
     if at > length * 64 + rest_bits:
         raise ValueError("a chunk is too short for its samples")
     return times, values

@@ -20,7 +20,10 @@ from shoal.plugin import Database
 
 
 def follow_append(db: Database, series: Series, previous: int, time: int, value: float) -> None:
-    """Account for a new last sample. `previous` is the timestamp of the one before."""
+    """Pass a new last sample to each rule, and write the buckets that it closes.
+
+    `previous` is the timestamp of the sample before it.
+    """
     for name, bucket in series.rules.items():
         if not bucket.count:
             _open(bucket, series, previous, time)
@@ -28,7 +31,7 @@ def follow_append(db: Database, series: Series, previous: int, time: int, value:
             bucket.add(time, value)
         elif series.destination(db, name) is None:
             continue
-        elif previous >= bucket.end:
+        elif previous >= bucket.end:  # the bucket closed while the destination was away
             _catch_up(db, series, name, bucket)
         else:
             start = bucket.start
@@ -40,7 +43,10 @@ def follow_append(db: Database, series: Series, previous: int, time: int, value:
 
 
 def _open(bucket: bucket_loops.Bucket, series: Series, previous: int, time: int) -> None:
-    """Move a bucket without samples to a new one. It may have begun with NaN."""
+    """Move a rule's bucket without samples to the one that has `time`.
+
+    If only NaN has come in that bucket so far, a time-weighted average needs the last number before them.
+    """
     bucket.move_to(time)
     if bucket.is_weighted() and previous >= bucket.start:
         reader = series.reader()
@@ -49,7 +55,7 @@ def _open(bucket: bucket_loops.Bucket, series: Series, previous: int, time: int)
 
 
 def _catch_up(db: Database, series: Series, name: bytes, bucket: bucket_loops.Bucket) -> None:
-    """Write the buckets that have closed while the rule rested."""
+    """Write the buckets that have closed while the destination was away."""
     destination = changed_series(db, name)
     for times, values in series.reader().batches(bucket.end, MAX_TIME):
         starts, results = no_samples()
@@ -60,13 +66,15 @@ def _catch_up(db: Database, series: Series, name: bytes, bucket: bucket_loops.Bu
 
 
 def _mark_stale(bucket: bucket_loops.Bucket, low: int, high: int) -> None:
+    """Extend a rule's stale times to include those from `low` to `high`."""
     bucket.stale_start = min(bucket.stale_start, low) if bucket.stale_end else low
     bucket.stale_end = max(bucket.stale_end, high + 1)
 
 
 def _refresh(db: Database, series: Series, name: bytes, rule: bucket_loops.Bucket) -> None:
     """Recompute the stale buckets, except for those that retention has begun to remove from the source."""
-    bucket, reader = rule.copied(), series.reader()
+    bucket = rule.copied()
+    reader = series.reader()
     rule.stale_start = rule.stale_end = 0
     bucket.move_to(min(bucket.stale_end - 1, MAX_TIME))
     end = bucket.end
@@ -102,12 +110,19 @@ def _replace_samples(series: Series, low: int, high: int, samples: dict[int, flo
 def follow_change(
     db: Database, series: Series, previous: int, low: int, high: int, names: Iterable[bytes]
 ) -> None:
-    """Let some rules account for a late sample or a deletion. `previous` was the last timestamp."""
-    tail, reader = series.timeline.tail, series.reader()
+    """Update the rules in `names` after a late sample or a deletion between `low` and `high`.
+
+    `previous` was the last timestamp before the change. For each rule, this refills the open bucket if the
+    change touches it. Then it recomputes the closed buckets, or marks them stale if the destination is away.
+    """
+    tail = series.timeline.tail
+    reader = series.reader()
     for name in names:
-        bucket, is_in_force = series.rules[name], series.destination(db, name) is not None
-        open_start, closed_end = bucket.start_of(tail.last_time), bucket.start_of(previous)
-        is_reopened = open_start < closed_end
+        bucket = series.rules[name]
+        is_in_force = series.destination(db, name) is not None
+        open_start = bucket.start_of(tail.last_time)
+        closed_end = bucket.start_of(previous)  # earlier buckets were closed before the change
+        is_reopened = open_start < closed_end  # a deletion has moved the last sample to such a bucket
         if bucket.count and bucket.start <= high and low < bucket.end:
             _refill(bucket, reader, bucket.start)
             if not bucket.count and bucket.start < closed_end:  # it marked where to catch up
@@ -134,7 +149,7 @@ def follow_change(
 
 
 def _precede(bucket: bucket_loops.Bucket, reader: Reader) -> None:
-    """Give an empty bucket the last number of the one before it."""
+    """Give an empty bucket the sample before it. For NaN, take the last number in that sample's bucket."""
     previous = reader.before(bucket.start)
     if previous is not None and isnan(previous[1]):
         previous = reader.first_number(bucket.start_of(previous[0]), previous[0], True)
@@ -143,6 +158,7 @@ def _precede(bucket: bucket_loops.Bucket, reader: Reader) -> None:
 
 
 def _refill(bucket: bucket_loops.Bucket, reader: Reader, start: int) -> None:
+    """Recompute `bucket` from the stored samples, as the bucket that begins at `start`."""
     bucket.move_to(start)
     _precede(bucket, reader)
     for times, values in reader.batches(start, bucket.end - 1):
@@ -151,13 +167,18 @@ def _refill(bucket: bucket_loops.Bucket, reader: Reader, start: int) -> None:
 
 def _rewrite(destination: Series, bucket: bucket_loops.Bucket, reader: Reader, low: int, high: int) -> None:
     """Recompute the buckets of `low` and `high` if they are closed. Those in between are empty."""
-    first, last = bucket.start_of(low), bucket.start_of(high)
+    first = bucket.start_of(low)
+    last = bucket.start_of(high)
     results = {}
     for start in sorted({first, last}):
         _refill(bucket, reader, start)
         if bucket.count and (following := reader.at_or_after(bucket.end)) is not None:
             results[start] = bucket.close(*following)
-    first, last = first + (first in results), last - (last in results)
+    # Delete the range, except for an end that is about to be overwritten.
+    if first in results:
+        first += 1
+    if last in results:
+        last -= 1
     if first <= last:
         destination.timeline.delete(first, last)
     for start, result in results.items():

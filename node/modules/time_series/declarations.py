@@ -35,7 +35,8 @@ lazy_type("TSDB-TYPE", f"{PACKAGE}.series")
 
 # --- directives ----------------------------------------------------------------------------------------
 
-MIN_CHUNK_SIZE, MAX_CHUNK_SIZE = 48, 1 << 20
+MIN_CHUNK_SIZE = 48
+MAX_CHUNK_SIZE = 1 << 20
 _MAX_TIME = (1 << 63) - 1
 _POLICIES = ("block", "first", "last", "min", "max", "sum")
 
@@ -48,6 +49,7 @@ class _ChunkSize(Integer):
 
 
 def _checked_text(default: str, parser: str) -> Text:
+    """Declare a text that the function `parser` of `directive_checks.py` validates."""
     return Text(default, lazy(f"{PACKAGE}.directive_checks", parser))
 
 
@@ -72,7 +74,8 @@ def _choice(name: str, choices: tuple[str, ...]) -> Arg:
     return Arg(name.lower(), "oneof", token=name, optional=True, arguments=tokens)
 
 
-_KEY, _DESTINATION = key_arg(), key_arg("destination", spec=1)
+_KEY = key_arg()
+_DESTINATION = key_arg("destination", spec=1)
 _SAMPLE = (Arg("timestamp"), Arg("value", "double"))
 _INTERVAL = (Arg("from-timestamp"), Arg("to-timestamp"))
 _LATEST = token("LATEST", optional=True)
@@ -110,7 +113,8 @@ _GROUPING = block("grouping", Arg("label", token="GROUPBY"), Arg("reducer", toke
 _CHANGED = KeyUse.RW | KeyUse.ACCESS | KeyUse.UPDATE
 _ADDED_TO = KeyUse.RW | KeyUse.UPDATE
 """A user that only reports samples needs no permission to read them."""
-_ADDS, _READS = Flag.WRITE | Flag.DENYOOM, Flag.READONLY
+_ADDS = Flag.WRITE | Flag.DENYOOM
+_READS = Flag.READONLY
 _WRITE = {"flags": _ADDS, "keys": one_key(_CHANGED)}
 _COMPACTS = Flag.WRITES_OTHER_KEYS
 """A change to the samples reaches the destinations of the series' rules."""
@@ -127,6 +131,7 @@ _PER_SAMPLE_OF_ALL = "O(N) for N samples in the range, in all matching series."
 
 
 def _declare(name: str, function: str, arity: int, summary: str, *arguments: Arg, **more: Any) -> None:
+    """Register a command whose handler is `function`, given as `file.name`. `more` goes to `command`."""
     file, handler = function.split(".")
     if IS_COMPILED and file == "writing":
         file = "native.writing"

@@ -14,6 +14,8 @@ _MILLISECONDS = {"m": 1, "s": 1000, "M": 60_000, "h": 3_600_000, "d": 86_400_000
 
 
 class DefaultRule(NamedTuple):
+    """One rule of `ts-compaction-policy`. The times are in milliseconds."""
+
     aggregator: bytes
     duration: int
     retention: int
@@ -35,6 +37,7 @@ def parse_compaction_policy(text: str) -> list[DefaultRule]:
 
 
 def _parse_time(text: str) -> int:
+    """Parse a number with a unit, or 0, into milliseconds."""
     if re.fullmatch("0+", text):
         return 0
     found = re.fullmatch(r"([0-9]{1,19})([msMhd])", text)
@@ -44,6 +47,7 @@ def _parse_time(text: str) -> int:
 
 
 def parse_difference(text: str) -> float:
+    """Parse `ts-ignore-max-val-diff`, a finite number that is not negative."""
     try:
         difference = float(text)
     except ValueError:

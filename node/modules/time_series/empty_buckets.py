@@ -20,7 +20,10 @@ MAX_EMPTY_BUCKETS = 2_000_000
 
 
 class EmptyBuckets:
-    """The allowance of one command, for all its series. Here, the buckets of a query are numbered."""
+    """Adds the empty buckets for one command, and limits their number over all its series.
+
+    Here, the buckets of a query are numbered. Number 0 starts at its alignment.
+    """
 
     _left = MAX_EMPTY_BUCKETS
 
@@ -50,6 +53,7 @@ class EmptyBuckets:
         return filled
 
     def _add_gap(self, reader: Reader, query: RangeQuery, kind: int, gap: range, filled: Samples) -> None:
+        """Append the empty buckets with the numbers in `gap`, up to the query's count, or raise an error."""
         starts, results = filled
         if not (gap := gap[: max(query.count - len(starts), 0)]):
             return
@@ -67,6 +71,7 @@ class EmptyBuckets:
 
 
 def _grid_of(query: RangeQuery) -> tuple[int, int]:
+    """Return the duration and the alignment of the query's buckets."""
     assert query.aggregation is not None
     return query.aggregation.duration, query.aggregation.alignment
 
@@ -77,7 +82,8 @@ def widened(
     """Return a result for each of `starts`. Those that `buckets` lacks count as empty."""
     if buckets[0] == starts:
         return buckets[1]
-    known, results = dict(zip(*buckets, strict=True)), array("d")
+    known = dict(zip(*buckets, strict=True))
+    results = array("d")
     duration, alignment = _grid_of(query)
     for is_known, run in groupby(starts, known.__contains__):
         if is_known:
@@ -105,16 +111,20 @@ def _ends_of_line(reader: Reader, query: RangeQuery, kind: int) -> tuple[int, ..
     """Return the part of the range in which a time-weighted average exists, even between two samples."""
     if bucket_loops.AGGREGATORS[kind] != b"twa":
         return ()
-    first, last = reader.first_number(0, MAX_TIME), reader.first_number(0, MAX_TIME, True)
+    first = reader.first_number(0, MAX_TIME)
+    last = reader.first_number(0, MAX_TIME, True)
     if first is None or last is None:
         return ()
-    low, high = max(query.low, first[0]), min(query.high, last[0])
+    low = max(query.low, first[0])
+    high = min(query.high, last[0])
     return (low, high) if low <= high else ()
 
 
 def _interpolated(reader: Reader, query: RangeQuery, ends: Sequence[int]) -> array[float]:
     """Return the time-weighted averages of a run of empty buckets."""
-    low, high, duration = query.low, query.high, _grid_of(query)[0]
+    low = query.low
+    high = query.high
+    duration = _grid_of(query)[0]
     before = reader.first_number(0, max(min(ends[0], ends[-1]) - duration, low) - 1, True)
     after = reader.first_number(min(max(ends[0], ends[-1]), high + 1), MAX_TIME)
     if before is None or after is None:

@@ -13,18 +13,25 @@ from shoal.plugin import Budget, CommandError, KeyIndex
 Labels: TypeAlias = tuple[tuple[bytes, bytes], ...]
 """Names with their values, in the order given. A name may repeat."""
 
-_BYTES_PER_KEY, _BYTES_PER_ENTRY, _BYTES_PER_SET = 100, 60, 270
-FREE_LABELS, FREE_FILTERS = 15_000_000, 64
-"""A query may test so many labels, and all labels of its candidates so many times."""
+_BYTES_PER_KEY = 100
+_BYTES_PER_ENTRY = 60
+_BYTES_PER_SET = 270
+FREE_FILTERS = 64
+"""So many filters of a query are applied without a limit on their work."""
+FREE_LABELS = 15_000_000
+"""The further filters of a query may test so many labels in all."""
 _TOO_MANY_FILTERS = "ERR TSDB: too many filters for so many series"
 _BAD_FILTER = "ERR TSDB: failed parsing labels"
 
 
 class Filter:
+    """A condition on a label, such as `a=b`, `a!=(b,c)` or `a=`. A *matcher* requires certain values."""
+
     __slots__ = ("is_matcher", "is_wanted", "label", "name", "values")
 
     def __init__(self, name: bytes, values: frozenset[bytes] | None, is_wanted: bool) -> None:
-        self.name, self.values = name, values
+        self.name = name
+        self.values = values
         """None stands for any value."""
         self.is_wanted = is_wanted
         """Whether a series must have the label with one of the values. Otherwise it must not."""
@@ -40,6 +47,7 @@ class Filter:
 
 
 def parse_filters(texts: Sequence[bytes]) -> Sequence[Filter]:
+    """Parse the distinct filters. Raises CommandError if one is malformed, or if none is a matcher."""
     filters = [_parse_filter(text) for text in dict.fromkeys(texts)]
     if not any(each.is_matcher for each in filters):
         raise CommandError("ERR TSDB: please provide at least one matcher")
@@ -47,6 +55,7 @@ def parse_filters(texts: Sequence[bytes]) -> Sequence[Filter]:
 
 
 def _parse_filter(text: bytes) -> Filter:
+    """Parse `name=value` or `name=(value,...)`, or either with `!=`. `name=` means that it is absent."""
     name, operator, value = text.partition(b"=")
     is_equal = not name.endswith(b"!")
     name = name.removesuffix(b"!")
@@ -71,6 +80,7 @@ class LabelIndex(KeyIndex):
         self._bytes = 0
 
     def set_labels(self, key: bytes, labels: Labels) -> None:
+        """Index a key under these labels, in place of its earlier ones."""
         if self._labels.get(key, ()) is labels:
             return
         self.remove(key)
@@ -84,6 +94,7 @@ class LabelIndex(KeyIndex):
             self._keys[label].add(key)
 
     def remove(self, key: bytes) -> None:
+        """Drop a key from the index, and any label that no other key has."""
         if not (labels := self._labels.pop(key, ())):
             return
         self._bytes -= _bytes_of(key, labels)
@@ -97,6 +108,7 @@ class LabelIndex(KeyIndex):
         return self._bytes
 
     def pieces(self) -> list[object]:
+        """Return functions that empty the tables in steps, so that freeing a large index does not stall."""
         return [partial(_take_some, table) for table in (self._labels, self._keys)]
 
     def matching(self, filters: Sequence[Filter]) -> list[bytes]:
@@ -136,6 +148,7 @@ class LabelIndex(KeyIndex):
         return narrowest
 
     def _sets_of(self, matcher: Filter) -> list[set[bytes]]:
+        """Return the set of keys for each of a matcher's values that any key has."""
         if matcher.label in self._keys:
             return [self._keys[matcher.label]]
         return [keys for value in matcher.values or () if (keys := self._keys.get((matcher.name, value)))]
@@ -146,6 +159,7 @@ def _bytes_of(key: bytes, labels: Labels) -> int:
 
 
 def _take_some(table: dict[Any, Any]) -> list[object]:
+    """Free some entries of a table. Returns the next step, or nothing once it is empty."""
     for _ in range(min(len(table), 500)):
         table.popitem()
     return [partial(_take_some, table)] if table else []

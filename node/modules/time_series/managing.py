@@ -47,6 +47,7 @@ def _parse_settings(options: Options) -> dict[str, Any]:
 
 
 def _parse_labels(options: Options) -> Labels:
+    """Parse all words after LABELS as names and values. An odd last word is ignored."""
     words = options.after(b"LABELS")
     labels = tuple(zip(words[::2], words[1::2], strict=False))
     for name, value in labels:
@@ -63,10 +64,14 @@ def _apply(series: Series, settings: dict[str, Any]) -> None:
 
 
 def _new_series(call: Call, key: bytes, settings: dict[str, Any]) -> Series:
-    """Store a series. Replicas get all its settings, since their directives may differ."""
+    """Create and store a series, with the directives as defaults for its settings.
+
+    Replicas get all its settings, since their directives may differ.
+    """
     is_compressed = settings.get("is_compressed", declarations.ENCODING(call) == "compressed")
     series = Series(key, settings.get("chunk_size", declarations.CHUNK_SIZE(call)), is_compressed)
-    series.retention, series.policy = declarations.RETENTION(call), default_policy(call)
+    series.retention = declarations.RETENTION(call)
+    series.policy = default_policy(call)
     series.ignored_time = declarations.IGNORED_TIME(call)
     series.ignored_difference = parse_difference(declarations.IGNORED_DIFFERENCE(call))
     _apply(series, settings)
@@ -77,6 +82,7 @@ def _new_series(call: Call, key: bytes, settings: dict[str, Any]) -> Series:
 
 
 def _as_options(series: Series) -> tuple[bytes, ...]:
+    """Return the options of TS.CREATE that give a series with the same settings."""
     return (
         *(b"RETENTION", b"%d" % series.retention, b"CHUNK_SIZE", b"%d" % series.chunk_size),
         *(b"ENCODING", b"COMPRESSED" if series.timeline.tail.is_compressed else b"UNCOMPRESSED"),
@@ -153,7 +159,7 @@ def alter(call: Call, key: bytes, *words: bytes) -> Reply:
 
 
 def refresh_cluster(call: Call, *ignored: bytes) -> Reply:
-    """Scripts that set up a cluster of Redis send this to each node."""
+    """Do nothing. Scripts that set up a cluster of Redis send this command to each node."""
     return OK
 
 
@@ -177,12 +183,13 @@ _RULES = ParseCache(_parse_rule)
 
 
 def create_rule(call: Call, key: bytes, name: bytes, *words: bytes) -> Reply:
+    """TS.CREATERULE: add a rule from the series `key` to the series `name`."""
     kind, duration, alignment = _RULES[words]
     db = call.db
     if key == name:
         raise CommandError("ERR TSDB: the source key and destination key should be different")
     source, destination = _ends_of_new_rule(db, key, name)
-    source.rules = source.rules_in_force(db)  # so that resting rules cannot pile up
+    source.rules = source.rules_in_force(db)  # so that rules without a destination cannot pile up
     _link(source, destination, bucket_loops.Bucket(kind, duration, alignment))
     db.changed(key, "ts.createrule:src")
     db.changed(name, "ts.createrule:dest")
@@ -190,6 +197,7 @@ def create_rule(call: Call, key: bytes, name: bytes, *words: bytes) -> Reply:
 
 
 def _ends_of_new_rule(db: Database, key: bytes, name: bytes) -> tuple[Series, Series]:
+    """Return both ends of a new rule. Raises CommandError if rules would chain, or share a destination."""
     source = changed_series(db, key)
     if source.source_series(db) is not None:
         raise CommandError("ERR TSDB: the source key already has a source rule", is_conflict=True)
@@ -202,13 +210,17 @@ def _ends_of_new_rule(db: Database, key: bytes, name: bytes) -> tuple[Series, Se
 
 
 def _link(source: Series, destination: Series, bucket: bucket_loops.Bucket) -> None:
-    source.source, source.rules[destination.name] = None, bucket
-    destination.source, destination.rules = source.name, {}
+    """Record a rule at both ends, and drop their leftovers of rules in the opposite role."""
+    source.source = None
+    source.rules[destination.name] = bucket
+    destination.source = source.name
+    destination.rules = {}
     source.recount()
     destination.recount()
 
 
 def delete_rule(call: Call, key: bytes, name: bytes) -> Reply:
+    """TS.DELETERULE: remove the rule from the series `key` to the series `name`, at both ends."""
     db = call.db
     source = changed_series(db, key)
     if source.destination(db, name) is None:

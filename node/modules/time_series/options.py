@@ -23,7 +23,8 @@ class Options(dict[bytes, int]):
     __slots__ = ("command", "words")
 
     def __init__(self, command: str, words: Sequence[bytes]) -> None:
-        self.command, self.words = command, words
+        self.command = command
+        self.words = words
         for at, word in enumerate(words):
             self.setdefault(word.upper(), at)
 
@@ -45,6 +46,7 @@ class Options(dict[bytes, int]):
         return parse_policy(self.after(keyword)) if keyword in self else None
 
     def ignore(self) -> tuple[int, float]:
+        """Return the operands of IGNORE: the greatest differences in time and in value that it drops."""
         error = "ERR TSDB: Couldn't parse IGNORE"
         time, difference = self.operands(b"IGNORE", 2, error)
         limits = require_integer(time, error), require_float(difference, error)

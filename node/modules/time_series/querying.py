@@ -25,7 +25,8 @@ from shoal.node.modules.time_series.series import Series, SeriesIndex
 from shoal.plugin import Answers, Call, CommandError, Reply, SetReply, ShardQuery, encode_reply
 
 MAX_SELECTED_LABELS = 50
-FREE_NAME_BYTES, MAX_NAME_BYTES = 2048, 64 << 20
+FREE_NAME_BYTES = 2048
+MAX_NAME_BYTES = 64 << 20
 """The names of SELECTED_LABELS are repeated for each series. Beyond the first size, they count together."""
 _AFTER_SELECTED_LABELS = frozenset(
     b"WITHLABELS AGGREGATION GROUPBY REDUCE FILTER FILTER_BY_VALUE FILTER_BY_TS COUNT ALIGN LATEST".split()
@@ -35,18 +36,27 @@ _AFTER_SELECTED_LABELS = frozenset(
 def _matching(
     call: Call, filters: Sequence[Filter], shown: Sequence[bytes] = ()
 ) -> list[tuple[bytes, Series]]:
-    db, allows = call.db, call.key_filter()
+    """Return this node's series that pass the filters and that the user may access, ordered by key.
+
+    `shown` has the names of SELECTED_LABELS. Raises CommandError if they would make the reply too large.
+    """
+    db = call.db
+    allows = call.key_filter()
     keys = db.use_index(SeriesIndex).matching(filters)
     if shown and len(keys) * (sum(map(len, shown)) - FREE_NAME_BYTES) > MAX_NAME_BYTES:
         raise CommandError("ERR TSDB: SELECTED_LABELS would add too much to the reply")
-    allowed, touch = keys if allows is None else filter(allows, keys), db.touch
+    allowed = keys if allows is None else filter(allows, keys)
+    touch = db.touch
     return [(key, series) for key in allowed if type(series := touch(key)) is Series]
 
 
 def _ask_shards(
     call: Call, command: Sequence[bytes], part: Callable[[], list[Any]], reply: Callable[[list[Any]], Reply]
 ) -> Reply:
-    """`part` returns rows in the order of their keys, and `reply` gets all rows in that order."""
+    """Run `command` on every shard, and build the reply from their merged rows.
+
+    `part` returns one shard's rows in the order of their keys, and `reply` gets all rows in that order.
+    """
 
     def merge(answers: Answers) -> Reply:
         return reply(sorted(chain.from_iterable(answers), key=itemgetter(0)))
@@ -58,6 +68,7 @@ _FILTERS = ParseCache(parse_filters)
 
 
 def query_index(call: Call, *words: bytes) -> Reply:
+    """TS.QUERYINDEX: return the matching keys of all shards."""
     filters = _FILTERS[words]
     if not call.is_clustered:
         return SetReply([key for key, _ in _matching(call, filters)])
@@ -74,10 +85,13 @@ def query_index(call: Call, *words: bytes) -> Reply:
 
 
 class ShownLabels(NamedTuple):
+    """The labels that a reply shows: all with WITHLABELS, or the `names` of SELECTED_LABELS."""
+
     has_all: bool
     names: Sequence[bytes]
 
     def of(self, labels: Labels) -> Sequence[tuple[bytes, bytes | None]]:
+        """Select from a series' labels. Names match in any case, and a missing label has the value None."""
         if not self.names:
             return labels if self.has_all else ()
         found = {}
@@ -86,10 +100,12 @@ class ShownLabels(NamedTuple):
         return [found.get(name.lower(), (name, None)) for name in self.names]
 
 
-_ALL_LABELS, _NO_LABELS = ShownLabels(True, ()), ShownLabels(False, ())
+_ALL_LABELS = ShownLabels(True, ())
+_NO_LABELS = ShownLabels(False, ())
 
 
 def _parse_shown_labels(options: Options) -> ShownLabels:
+    """Parse WITHLABELS, or the names after SELECTED_LABELS up to the next keyword."""
     if b"SELECTED_LABELS" not in options:
         return _ALL_LABELS if b"WITHLABELS" in options else _NO_LABELS
     if b"WITHLABELS" in options:
@@ -107,6 +123,7 @@ def _parse_shown_labels(options: Options) -> ShownLabels:
 
 
 def _parse_get(words: Sequence[bytes]) -> tuple[ShownLabels, Sequence[Filter], bool]:
+    """Parse TS.MGET into the labels to show, the filters, and whether it has LATEST."""
     options = Options("ts.mget", words)
     if b"FILTER" not in options:
         raise wrong_arity(options.command)
@@ -125,6 +142,7 @@ def get_many(call: Call, *words: bytes) -> Reply:
 
 
 def _last_samples(call: Call, shown: ShownLabels, filters: Sequence[Filter], has_latest: bool) -> list[Any]:
+    """Return this shard's rows for TS.MGET: a key, its shown labels, and its last sample or None."""
     rows = []
     for key, series in _matching(call, filters, shown.names):
         latest = open_bucket(call.db, series) if has_latest else None
@@ -147,12 +165,16 @@ class Grouping(NamedTuple):
 
 
 class _RangesParser(RangeParser):
+    """Also parses and caches the options that select and group the series."""
+
     def __init__(self, command: str, *, is_reversed: bool) -> None:
         super().__init__(command, is_reversed=is_reversed)
         self.selections = ParseCache(self._selection)
 
     def _selection(self, words: tuple[bytes, ...]) -> tuple[ShownLabels, Sequence[Filter], Grouping | None]:
-        everything, options = Options(self.command, words), Options(self.command, _BEFORE_GROUPBY[words])
+        """Return the labels to show, the filters and the grouping. Only the last comes from GROUPBY on."""
+        everything = Options(self.command, words)
+        options = Options(self.command, _BEFORE_GROUPBY[words])
         if b"FILTER" not in everything:
             raise CommandError("ERR TSDB: missing FILTER argument")
         shown = _parse_shown_labels(options)
@@ -177,6 +199,7 @@ def reversed_range_of_many(call: Call, *words: bytes) -> Reply:
 
 
 def _ranges(call: Call, parser: _RangesParser, words: tuple[bytes, ...]) -> Reply:
+    """Run TS.MRANGE or TS.MREVRANGE. Each shard reads its series, and this node groups them if asked to."""
     query = parser.parse(words[0], words[1], _BEFORE_GROUPBY[words[2:]])
     shown, filters, grouping = parser.selections[words[2:]]
     if grouping and query.aggregation and len(query.aggregation.kinds) > 1:
@@ -185,7 +208,9 @@ def _ranges(call: Call, parser: _RangesParser, words: tuple[bytes, ...]) -> Repl
     read = read_for_group if grouping is not None and query.is_reversed else read_range
 
     def part() -> list[Any]:
-        rows, empty_buckets = [], EmptyBuckets()
+        """Return this shard's rows. With GROUPBY, the value of that label stands in place of the labels."""
+        rows = []
+        empty_buckets = EmptyBuckets()
         for key, series in _matching(call, filters, shown.names):
             labels = shown.of(series.labels) if grouping is None else _group_of(series, grouping)
             if labels is not None:
@@ -205,6 +230,7 @@ def _ranges(call: Call, parser: _RangesParser, words: tuple[bytes, ...]) -> Repl
 
 
 def _packed(rows: list[Any]) -> list[Any]:
+    """Turn the arrays in the rows into bytes, which can travel between nodes."""
     return [(key, labels, times.tobytes(), values.tobytes()) for key, labels, times, values in rows]
 
 
@@ -213,6 +239,7 @@ def _unpacked(rows: list[Any]) -> list[Any]:
 
 
 def _parse_grouping(options: Options) -> Grouping | None:
+    """Parse `GROUPBY label REDUCE reducer`, which must end the command. Returns None without it."""
     if b"GROUPBY" not in options:
         return None
     words = options.after(b"GROUPBY")
@@ -225,6 +252,7 @@ def _parse_grouping(options: Options) -> Grouping | None:
 
 
 def _group_of(series: Series, grouping: Grouping) -> bytes | None:
+    """Return the series' value of the label that GROUPBY names, or None if it lacks the label."""
     for name, value in series.labels:
         if name == grouping.label:
             return value
@@ -232,6 +260,7 @@ def _group_of(series: Series, grouping: Grouping) -> bytes | None:
 
 
 def _by_series(call: Call, rows: list[Any], query: RangeQuery) -> Reply:
+    """Build the reply with one entry for each series. In RESP3, each also names the aggregators."""
     resp = call.protocol
     endings = [encode_samples(row[2], row[3], resp) for row in rows]
     if resp != 3:
@@ -244,10 +273,13 @@ def _by_series(call: Call, rows: list[Any], query: RangeQuery) -> Reply:
 def _by_group(
     call: Call, rows: list[Any], query: RangeQuery, grouping: Grouping, shown: ShownLabels
 ) -> Reply:
+    """Build the reply for GROUPBY: for each value of the label, one series reduced from all that have it."""
     groups: dict[bytes, list[Any]] = {}
     for row in rows:
         groups.setdefault(row[1], []).append(row)
-    heads, endings, kind = [], [], bucket_loops.AGGREGATORS.index(grouping.reducer)
+    heads = []
+    endings = []
+    kind = bucket_loops.AGGREGATORS.index(grouping.reducer)
     resp = call.protocol
     for value, members in sorted(groups.items()):
         keys, _, all_times, all_values = zip(*members, strict=True)

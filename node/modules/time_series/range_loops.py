@@ -10,20 +10,30 @@ from typing import Any
 from shoal.node.modules.time_series import bucket_loops, chunk_loops, sample_casts
 
 _MAX_TIME = 0x7FFFFFFFFFFFFFFF
-_NO_TIMES, _NO_VALUES = array("Q"), array("d")
+_NO_TIMES = array("Q")
+_NO_VALUES = array("d")
 
 
 class Aggregation:
+    """The AGGREGATION of a query. `kinds` are positions in `bucket_loops.AGGREGATORS`."""
+
     def __init__(self, kinds: list[int], duration: int) -> None:
-        self.kinds, self.duration, self.alignment = kinds, duration, 0
+        self.kinds = kinds
+        self.duration = duration
+        self.alignment = 0
         self.reports_empty = False
         self.shift = 0
         """How long after its start a bucket is reported."""
 
 
 class RangeQuery:
+    """The parsed arguments of a range. Both `low` and `high` are included. `has_latest` stands for LATEST."""
+
     def __init__(self, low: int, high: int, is_reversed: bool, has_latest: bool) -> None:
-        self.low, self.high, self.is_reversed, self.has_latest = low, high, is_reversed, has_latest
+        self.low = low
+        self.high = high
+        self.is_reversed = is_reversed
+        self.has_latest = has_latest
         self.count = _MAX_TIME
         self.aggregation: Aggregation | None = None
         self.value_range: tuple[float, float] | None = None
@@ -33,8 +43,10 @@ class RangeQuery:
     def between(self, low: int, high: int) -> RangeQuery:
         """Return a copy for another interval."""
         copy = RangeQuery(low, high, self.is_reversed, self.has_latest)
-        copy.count, copy.aggregation = self.count, self.aggregation
-        copy.value_range, copy.times = self.value_range, self.times
+        copy.count = self.count
+        copy.aggregation = self.aggregation
+        copy.value_range = self.value_range
+        copy.times = self.times
         return copy
 
     def is_plain(self) -> bool:
@@ -60,7 +72,10 @@ def index_of(chunks: list[chunk_loops.Chunk], time: int) -> int:
 
 
 def _count_before(times: array[int], time: int) -> int:
-    time_at, low, high = sample_casts.words(times), 0, len(times)
+    """Return how many of the sorted timestamps are less than `time`, like `bisect_left`."""
+    time_at = sample_casts.words(times)
+    low = 0
+    high = len(times)
     while low < high:
         middle = (low + high) >> 1
         if time_at[middle] < time:
@@ -74,16 +89,20 @@ class ChunkReader:
     """Reads the samples from `earliest` on. It keeps the last chunk of which it has needed only a part."""
 
     def __init__(self, chunks: list[chunk_loops.Chunk], earliest: int) -> None:
-        self.chunks, self.earliest = chunks, earliest
+        self.chunks = chunks
+        self.earliest = earliest
         self._chunk: chunk_loops.Chunk | None = None
 
     def decoded(self, index: int) -> tuple[array[int], array[float]]:
+        """Return all samples of a chunk, and cache them. The caller must not change them."""
         chunk = self.chunks[index]
         if chunk is not self._chunk:
-            self._chunk, self._samples = chunk, chunk.samples()
+            self._samples = chunk.samples()
+            self._chunk = chunk
         return self._samples
 
     def _part(self, index: int, low: int, high: int) -> tuple[array[int], array[float]]:
+        """Return a chunk's samples from `low` to `high`, in new arrays."""
         chunk = self.chunks[index]
         if low <= chunk.first_time and chunk.last_time <= high and chunk is not self._chunk:
             return chunk.samples()
@@ -108,8 +127,13 @@ class ChunkReader:
 
 
 class _Batches:
+    """The iterator of `ChunkReader.batches`. `_first` to `_last` are the chunks that are left."""
+
     def __init__(self, reader: ChunkReader, low: int, high: int, is_reversed: bool) -> None:
-        self._reader, self._low, self._high, self._is_reversed = reader, low, high, is_reversed
+        self._reader = reader
+        self._low = low
+        self._high = high
+        self._is_reversed = is_reversed
         self._low = max(self._low, self._reader.earliest)
         self._first = index_of(self._reader.chunks, self._low)
         self._last = index_of(self._reader.chunks, self._high)
@@ -122,8 +146,8 @@ class _Batches:
             if self._is_reversed:
                 batch = self._reader._part(self._last, self._low, self._high)
                 self._last -= 1
-                batch[0].reverse()
-                batch[1].reverse()
+                sample_casts.reverse(batch[0])
+                sample_casts.reverse(batch[1])
             else:
                 batch = self._reader._part(self._first, self._low, self._high)
                 self._first += 1
@@ -133,6 +157,7 @@ class _Batches:
 
 
 def limited(samples: tuple[array[int], array[float]], count: int) -> tuple[array[int], array[float]]:
+    """Cut the samples down to the first `count`, in place."""
     times, values = samples
     if len(times) > count:
         del times[count:], values[count:]
@@ -154,12 +179,19 @@ def aggregated(
     aggregation: Aggregation,
     reader: Any,
 ) -> dict[int, tuple[array[int], array[float]]]:
-    """Return the buckets of each aggregator. The samples are decoded once for all."""
-    batch, buckets, columns = next(batches, None), [], {}
+    """Return the starts and the results of the buckets, by aggregator. The samples are decoded once for all.
+
+    It stops after the batch in which any aggregator reaches the query's count. `reader` finds the samples
+    outside the range, which a time-weighted average needs.
+    """
+    batch = next(batches, None)
+    buckets = []
+    columns = {}
     for kind in aggregation.kinds:
         if batch is not None and kind not in columns:
             bucket = bucket_loops.Bucket(kind, aggregation.duration, aggregation.alignment)
-            bucket.earliest, bucket.latest = query.low, query.high
+            bucket.earliest = query.low
+            bucket.latest = query.high
             bucket.move_to(batch[0][0])
             if bucket.is_weighted() and (previous := reader.neighbor(bucket, query.is_reversed)):
                 bucket.precede(previous[0], previous[1])

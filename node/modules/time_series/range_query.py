@@ -22,26 +22,29 @@ def parse_interval(start: bytes, end: bytes) -> tuple[int, int]:
 
 
 class RangeParser:
-    """For one command. A chart asks for ever new intervals, with the same options."""
+    """Parses the ranges of one command. It caches the options, because a chart changes only its interval."""
 
     def __init__(self, command: str, *, is_reversed: bool) -> None:
-        self.command, self.is_reversed = command, is_reversed
+        self.command = command
+        self.is_reversed = is_reversed
         self._usual = ParseCache(self._for_all_times)
 
     def parse(self, start: bytes, end: bytes, words: tuple[bytes, ...]) -> RangeQuery:
-        (low, high), usual = parse_interval(start, end), self._usual[words]
+        low, high = parse_interval(start, end)
+        usual = self._usual[words]
         if usual is None:
             return _parse_range(start, end, Options(self.command, words), self.is_reversed)
         return usual.between(low, high)
 
     def _for_all_times(self, words: tuple[bytes, ...]) -> RangeQuery | None:
-        """Returns None if an option may depend on the interval."""
+        """Parse options into a query for the cache. Returns None if one may depend on the interval."""
         if any(word.upper() in (b"ALIGN", b"FILTER_BY_TS") for word in words):
             return None
         return _parse_range(b"-", b"+", Options(self.command, words), self.is_reversed)
 
 
 def _parse_range(start: bytes, end: bytes, options: Options, is_reversed: bool) -> RangeQuery:
+    """Parse an interval and all options of a range. Raises CommandError."""
     low, high = parse_interval(start, end)
     query = RangeQuery(low, high, is_reversed, b"LATEST" in options)
     if b"COUNT" in options:
@@ -64,7 +67,7 @@ def _parse_range(start: bytes, end: bytes, options: Options, is_reversed: bool) 
 
 
 def _parse_count(options: Options) -> int:
-    """COUNT is also the name of an aggregator."""
+    """Return the operand of COUNT, or no limit. Right after AGGREGATION, that word is an aggregator."""
     if b"COUNT" not in options:
         return MAX_TIME
     if options[b"COUNT"] - 1 == options.get(b"AGGREGATION"):
@@ -77,7 +80,9 @@ def _parse_count(options: Options) -> int:
 
 
 def _parse_aggregation(options: Options) -> Aggregation:
-    aggregation, at = Aggregation(*options.aggregation()), options[b"AGGREGATION"]
+    """Parse AGGREGATION, with EMPTY and BUCKETTIMESTAMP, which must directly follow its operands."""
+    aggregation = Aggregation(*options.aggregation())
+    at = options[b"AGGREGATION"]
     if b"EMPTY" in options:
         if options[b"EMPTY"] - at not in (3, 5):
             raise CommandError("ERR TSDB: EMPTY flag should be the 3rd or 5th flag after AGGREGATION flag")
@@ -99,21 +104,28 @@ def _parse_aggregation(options: Options) -> Aggregation:
 
 
 def _parse_alignment(query: RangeQuery, options: Options, start: bytes, end: bytes) -> None:
+    """Set the alignment of the query's buckets from ALIGN: a timestamp, or an explicit end of the range."""
+    open_end = None
     match text := options.operands(b"ALIGN", 1)[0].lower():
         case b"-" | b"start":
-            alignment, vague = query.low, "start" if start == b"-" else None
+            alignment = query.low
+            open_end = "start" if start == b"-" else None
         case b"+" | b"end":
-            alignment, vague = query.high, "end" if end == b"+" else None
+            alignment = query.high
+            open_end = "end" if end == b"+" else None
         case _:
-            alignment, vague = require_time(text, "ERR TSDB: unknown ALIGN parameter"), None
+            alignment = require_time(text, "ERR TSDB: unknown ALIGN parameter")
     if query.aggregation is None:
         raise CommandError("ERR TSDB: ALIGN parameter can only be used with AGGREGATION")
-    if vague:
-        raise CommandError(f"ERR TSDB: {vague} alignment can only be used with explicit {vague} timestamp")
+    if open_end:
+        raise CommandError(
+            f"ERR TSDB: {open_end} alignment can only be used with explicit {open_end} timestamp"
+        )
     query.aggregation.alignment = alignment
 
 
 def _parse_times(words: Sequence[bytes]) -> set[int]:
+    """Parse the operands of FILTER_BY_TS, up to the first word that is no timestamp."""
     times = set(takewhile(lambda time: time >= 0, map(sample_text_loops.parse_timestamp, words)))
     if not times:
         raise CommandError("ERR TSDB: FILTER_BY_TS one or more arguments are missing")

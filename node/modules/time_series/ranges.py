@@ -15,10 +15,14 @@ from shoal.node.modules.time_series.timeline import MAX_TIME, Reader, Sample, Sa
 from shoal.plugin import Database
 
 _SCANNED_PER_LOOKUP = 32
+"""Looking up one timestamp costs about as much as scanning this many samples."""
 
 
 def read_range(db: Database, series: Series, query: RangeQuery, empty_buckets: EmptyBuckets) -> Samples:
-    """With several aggregators, all values of one come before those of the next."""
+    """Return the samples or the buckets that a query selects from a series.
+
+    With several aggregators, all values of one come before those of the next.
+    """
     reader = series.reader()
     if query.is_plain():
         return reader.read(query)
@@ -35,6 +39,7 @@ def _read_buckets(
     batches: Iterator[Samples],
     empty: EmptyBuckets,
 ) -> Samples:
+    """Aggregate the batches, add empty buckets if the query asks for them, and apply BUCKETTIMESTAMP."""
     span: list[int] = []
     if aggregation.reports_empty:
         batches = _noting_span(batches, span)
@@ -43,7 +48,8 @@ def _read_buckets(
         for kind, column in columns.items():
             columns[kind] = empty.fill(reader, query, kind, column, span)
     if len(aggregation.kinds) > 1:
-        starts, values = _all_starts(columns, query), array("d")
+        starts = _all_starts(columns, query)
+        values = array("d")
         for kind in aggregation.kinds:
             values += widened(reader, query, kind, columns[kind], starts)
     else:
@@ -54,7 +60,7 @@ def _read_buckets(
 
 
 def _all_starts(columns: dict[int, Samples], query: RangeQuery) -> array[int]:
-    """A bucket is reported if any aggregator reports it. They can disagree because of NaN."""
+    """Return the starts of the buckets that any aggregator reports. They can disagree because of NaN."""
     starts, *others = [times for times, _ in columns.values()]
     if any(other != starts for other in others):
         starts = array("Q", sorted(dict.fromkeys(chain(starts, *others)), reverse=query.is_reversed))
@@ -62,7 +68,12 @@ def _all_starts(columns: dict[int, Samples], query: RangeQuery) -> array[int]:
 
 
 def _filtered(reader: Reader, query: RangeQuery, latest: Sample | None) -> Iterator[Samples]:
-    batches, wanted = reader.batches(query.low, query.high, query.is_reversed), query.times
+    """Yield the samples of the range that pass FILTER_BY_TS and FILTER_BY_VALUE, in batches.
+
+    `latest` is the extra sample of LATEST. It follows the stored ones, and must pass the same filters.
+    """
+    batches = reader.batches(query.low, query.high, query.is_reversed)
+    wanted = query.times
     if wanted is not None and len(wanted) * _SCANNED_PER_LOOKUP > reader.count_near(query.low, query.high):
         batches = (_only(wanted, *batch) for batch in batches)
     elif wanted is not None:
@@ -84,12 +95,13 @@ def _filtered(reader: Reader, query: RangeQuery, latest: Sample | None) -> Itera
 
 
 def _only(wanted: frozenset[int], times: array[int], values: array[float]) -> Samples:
+    """Return the samples whose timestamps are in `wanted`."""
     is_kept = list(map(wanted.__contains__, times))
     return array("Q", compress(times, is_kept)), array("d", compress(values, is_kept))
 
 
 def _noting_span(batches: Iterator[Samples], span: list[int]) -> Iterator[Samples]:
-    """Keep the first and the last timestamp that were read in `span`."""
+    """Pass the batches on, and keep the first and the last timestamp that were read in `span`."""
     for batch in batches:
         span[:] = span[0] if span else batch[0][0], batch[0][-1]
         yield batch
@@ -100,7 +112,8 @@ def read_for_group(db: Database, series: Series, query: RangeQuery, empty_bucket
     if not query.is_reversed or query.aggregation is None:
         return read_range(db, series, query, empty_buckets)
     rising = query.between(query.low, query.high)
-    rising.is_reversed, rising.count = False, MAX_TIME
+    rising.is_reversed = False
+    rising.count = MAX_TIME
     times, values = read_range(db, series, rising, empty_buckets)
     return times[-query.count :], values[-query.count :]
 
@@ -110,8 +123,9 @@ def reduced(times: array[int], values: array[float], kind: int, query: RangeQuer
     starts, results = no_samples()
     if times:
         order = sorted(range(len(times)), key=times.tolist().__getitem__, reverse=query.is_reversed)
-        times, values = array("Q", [times[at] for at in order]), array("d", [values[at] for at in order])
-        bucket = bucket_loops.Bucket(kind, 1, 0)
+        times = array("Q", [times[at] for at in order])
+        values = array("d", [values[at] for at in order])
+        bucket = bucket_loops.Bucket(kind, 1, 0)  # each timestamp is a bucket of its own
         bucket.reports_empty = True
         bucket.move_to(times[0])
         bucket.aggregate(times, values, starts, results)

@@ -15,18 +15,20 @@ from shoal.node.modules.time_series.replies import by_key, encode_samples, label
 from shoal.node.modules.time_series.series import Series, as_series
 from shoal.plugin import Call, CommandError, Encodable, Reply, Status
 
-_RANGE, _REVRANGE = RangeParser("ts.range", is_reversed=False), RangeParser("ts.revrange", is_reversed=True)
+_RANGE = RangeParser("ts.range", is_reversed=False)
+_REVRANGE = RangeParser("ts.revrange", is_reversed=True)
 _plain_name = cache(Status)
 
 
 def get(call: Call, key: bytes, *words: bytes) -> Reply:
+    """TS.GET: return the last sample. With LATEST, a destination reports its source's open bucket instead."""
     if len(words) > 1:
         raise wrong_arity("ts.get")
     series = call.db.read(key)
     if type(series) is Series and not words:
         sample = series.timeline.tail.last_sample()
     else:
-        series = as_series(series)
+        series = as_series(series)  # this raises for any other value, so `words` is not empty below
         if words[0].upper() != b"LATEST":
             raise CommandError("ERR TSDB: wrong 3rd argument")
         sample = open_bucket(call.db, series) or series.timeline.tail.last_sample()
@@ -36,13 +38,15 @@ def get(call: Call, key: bytes, *words: bytes) -> Reply:
 
 
 def range_(call: Call, key: bytes, start: bytes, end: bytes, *words: bytes) -> Reply:
-    series, query = as_series(call.db.read(key)), _RANGE.parse(start, end, words)
+    series = as_series(call.db.read(key))
+    query = _RANGE.parse(start, end, words)
     times, values = read_range(call.db, series, query, EmptyBuckets())
     return Encodable.of_parts([encode_samples(times, values, call.protocol)])
 
 
 def reversed_range(call: Call, key: bytes, start: bytes, end: bytes, *words: bytes) -> Reply:
-    series, query = as_series(call.db.read(key)), _REVRANGE.parse(start, end, words)
+    series = as_series(call.db.read(key))
+    query = _REVRANGE.parse(start, end, words)
     times, values = read_range(call.db, series, query, EmptyBuckets())
     return Encodable.of_parts([encode_samples(times, values, call.protocol)])
 
@@ -51,7 +55,9 @@ def info(call: Call, key: bytes, *words: bytes) -> Reply:
     if len(words) > 1:
         raise wrong_arity("ts.info")
     series = as_series(call.db.read(key))
-    reader, tail, rules = series.reader(), series.timeline.tail, series.rules_in_force(call.db)
+    reader = series.reader()
+    tail = series.timeline.tail
+    rules = series.rules_in_force(call.db)
     first = reader.at_or_after(0)
     fields: dict[bytes, Reply] = {
         b"totalSamples": reader.count(),
@@ -91,4 +97,5 @@ def _describe_chunk(chunk: chunk_loops.Chunk) -> Reply:
 
 
 def _with_plain_names(fields: dict[bytes, Reply]) -> Reply:
+    """Return a map whose names are sent as simple strings."""
     return {_plain_name(name): value for name, value in fields.items()}

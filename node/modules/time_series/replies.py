@@ -14,6 +14,7 @@ _framed = sample_text_loops.frame_samples
 
 
 def encode_samples(times: array[int], values: array[float], resp: int) -> bytes:
+    """Encode samples as a RESP array. With several aggregators, `values` has one column after another."""
     if len(values) > len(times):
         return b"".join([b"*%d\r\n" % len(times), *_framed_rows(times, values, resp)])
     if len(times) <= _SAMPLES_AT_ONCE:
@@ -23,8 +24,13 @@ def encode_samples(times: array[int], values: array[float], resp: int) -> bytes:
 
 
 def _framed_rows(times: array[int], values: array[float], resp: int) -> Iterator[bytes]:
-    """Give each timestamp a value from each column. A framed sample has three lines."""
-    form = b"*%d\r\n" % (width := 1 + len(values) // len(times)) + b"%b\r\n" * width
+    """Yield the encoded rows of a timestamp and its value from each column, many rows at a time.
+
+    Each column is encoded as samples, of three lines each: a header, the timestamp and the value. A row is
+    put together from these lines.
+    """
+    width = 1 + len(values) // len(times)
+    form = b"*%d\r\n" % width + b"%b\r\n" * width
     for start in range(0, len(times), _SAMPLES_AT_ONCE):
         part = times[start : start + _SAMPLES_AT_ONCE]
         columns = [

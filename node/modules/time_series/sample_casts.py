@@ -7,6 +7,7 @@ from struct import pack, unpack
 
 
 def bits_of(value: float) -> int:
+    """Return the 64 bits of a double as an unsigned integer."""
     return int.from_bytes(pack("<d", value), "little")
 
 
@@ -24,7 +25,7 @@ def trailing_zeros(word: int) -> int:
 
 
 def words(numbers: array[int]) -> array[int]:
-    """In C, a pointer without bounds checks. It is valid until the array changes its length."""
+    """Return the array itself. In C, this is a pointer without bounds checks, valid until it is resized."""
     return numbers
 
 
@@ -33,8 +34,13 @@ def doubles(numbers: array[float]) -> array[float]:
     return numbers
 
 
+def reverse(numbers: array[int] | array[float]) -> None:
+    """Reverse an array of 64-bit numbers. In C, swapping words is far quicker than the array's method."""
+    numbers.reverse()
+
+
 def bits_at(data: array[int], length: int, rest: int, at: int) -> int:
-    """Return 64 bits from a position in so many words. They are followed by `rest`, and then by zeros."""
+    """Return the 64 bits from bit `at` of `length` words, which are followed by `rest` and then by zeros."""
     index = at >> 6
     if index >= length:
         return rest >> (at & 63) if index == length else 0
@@ -43,7 +49,7 @@ def bits_at(data: array[int], length: int, rest: int, at: int) -> int:
 
 
 def buffer(size: int) -> bytearray:
-    """In C, it is not cleared."""
+    """Return a new buffer. In C, it is not cleared."""
     return bytearray(size)
 
 
@@ -54,4 +60,5 @@ def write(out: bytearray, at: int, text: bytes) -> int:
 
 
 def start_of(written: bytearray, size: int) -> bytes:
+    """Return the first `size` bytes of a buffer."""
     return bytes(written[:size])

@@ -1,5 +1,9 @@
 # cython: annotation_typing=False
-"""Reads samples from arguments, and writes them as RESP. In C, `data` and `out` have no bounds checks."""
+"""Reads samples from arguments, and writes them as RESP. In C, `data` and `out` have no bounds checks.
+
+A function that takes `out` and `at` writes at that position, and returns where its output ends. `resp` is the
+version of the protocol, 2 or 3.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +18,8 @@ from shoal.node.modules.time_series import sample_casts
 
 _ZERO, _NINE, _POINT, _MINUS, _PLUS, _COMMA, _SMALL_E, _CAPITAL_E, _CR, _LF = b"09.-+,eE\r\n"
 _MAX_TIMESTAMP = 0x7FFFFFFFFFFFFFFF
-_MAX_SAMPLE_BYTES, _MAX_HEADER_BYTES = 72, 32
+_MAX_SAMPLE_BYTES = 72
+_MAX_HEADER_BYTES = 32
 """A header has a mark and a number, and counts with the line break after its string."""
 _MAX_WHOLE = 2.0**62
 _NAN = float("nan")
@@ -24,7 +29,9 @@ _as_json = json.Encoder().encode
 
 def parse_timestamp(text: bytes) -> int:
     """Return a timestamp, or -1 for any other text."""
-    data, size, number = text, len(text), 0
+    data = text  # a pointer in C
+    size = len(text)
+    number = 0
     if not 0 < size <= 19 or _end_of_digits(data, 0, size) < size or (size > 1 and data[0] == _ZERO):
         return -1
     for at in range(size):
@@ -36,7 +43,8 @@ def parse_timestamp(text: bytes) -> int:
 
 def parse_value(text: bytes) -> float:
     """Return a finite number that is written as in JSON, or NaN for any other text."""
-    data, size = text, len(text)
+    data = text  # a pointer in C
+    size = len(text)
     start = 1 if size and data[0] == _MINUS else 0
     at = _end_of_digits(data, start, size)
     if at == start or (at > start + 1 and data[start] == _ZERO):
@@ -54,6 +62,7 @@ def parse_value(text: bytes) -> float:
 
 
 def _end_of_digits(data: bytes, at: int, size: int) -> int:
+    """Return the position of the first byte from `at` on that is no digit, or `size`."""
     while at < size and _ZERO <= data[at] <= _NINE:
         at += 1
     return at
@@ -78,6 +87,10 @@ def frame_series(rows: Sequence[Sequence[Any]], endings: list[bytes], ending_siz
 
 
 def _head(key: bytes, labels: Sequence[tuple[bytes, bytes | None]], ending_size: int, resp: int) -> bytes:
+    """Encode the start of a row: its key, its labels, and a header that counts `ending_size` more elements.
+
+    In RESP3, the key precedes the row's array and the labels are a map. In RESP2, both are in the array.
+    """
     size = 3 * _MAX_HEADER_BYTES + len(key)
     for name, value in labels:
         size += 3 * _MAX_HEADER_BYTES + len(name) + (0 if value is None else len(value))
@@ -110,7 +123,8 @@ def frame_last_samples(rows: Sequence[Sequence[Any]], resp: int) -> list[bytes]:
 
 def frame_samples(times: array[int], values: array[float], resp: int, has_header: bool = False) -> bytes:
     """Encode each sample as an array of two."""
-    time_at, value_at = sample_casts.words(times), sample_casts.doubles(values)
+    time_at = sample_casts.words(times)
+    value_at = sample_casts.doubles(values)
     count = min(len(times), len(values))
     buffer = sample_casts.buffer(_MAX_HEADER_BYTES + count * _MAX_SAMPLE_BYTES)
     out = buffer
@@ -121,6 +135,7 @@ def frame_samples(times: array[int], values: array[float], resp: int, has_header
 
 
 def _write_header(out: bytearray, at: int, mark: bytes, number: int) -> int:
+    """Write a line with `mark` and a number."""
     return _end_line(out, _write_digits(out, sample_casts.write(out, at, mark), number, _length_of(number)))
 
 
@@ -129,22 +144,26 @@ def _write_string(out: bytearray, at: int, text: bytes) -> int:
 
 
 def _end_line(out: bytearray, at: int) -> int:
-    out[at], out[at + 1] = _CR, _LF
+    out[at] = _CR
+    out[at + 1] = _LF
     return at + 2
 
 
 def _write_sample(out: bytearray, at: int, time: int, value: float, resp: int) -> int:
+    """Write an array of the timestamp and the value: a double in RESP3, and a simple string in RESP2."""
     at = _write_header(out, at, b"*2\r\n:", min(time, _MAX_TIMESTAMP))
     out[at] = _COMMA if resp == 3 else _PLUS
     return _end_line(out, _write_value(out, at + 1, value, resp))
 
 
 def _write_value(out: bytearray, at: int, value: float, resp: int) -> int:
+    """Write the shortest digits of a double, spelled as Redis does in this protocol."""
     if math.isnan(value):
         return sample_casts.write(out, at, b"nan" if resp == 3 else b"NaN")
-    if sample_casts.bits_of(value) >> 63:
+    if sample_casts.bits_of(value) >> 63:  # the sign, also of -0
         out[at] = _MINUS
-        at, value = at + 1, -value
+        at += 1
+        value = -value
     if math.isinf(value):
         return sample_casts.write(out, at, b"inf" if resp == 3 else b"Infinity")
     if value < 1e15 and value == math.floor(value):
@@ -157,7 +176,11 @@ def _write_value(out: bytearray, at: int, value: float, resp: int) -> int:
 
 
 def _write_number(out: bytearray, at: int, data: bytes, end: int, value: float, resp: int) -> int:
-    """Write a positive number of JSON as Redis does. RESP2 has `2.5E-1` where RESP3 has `0.25`."""
+    """Write a positive number of JSON as Redis does. RESP2 has `2.5E-1` where RESP3 has `0.25`.
+
+    `data` is its JSON text, of `end` bytes. First this copies the `length` significant digits, and finds the
+    `power` of ten to multiply them by. Then it adds zeros, a point or an exponent.
+    """
     start = length = power = exponent = is_fraction = 0
     while start < end and (byte := data[start]) != _SMALL_E:
         if byte == _POINT:
@@ -173,8 +196,9 @@ def _write_number(out: bytearray, at: int, data: bytes, end: int, value: float, 
             exponent = exponent * 10 + (data[index] - _ZERO)
     power += -exponent if value < 1 else exponent
     while length > 1 and out[at + length - 1] == _ZERO:
-        length, power = length - 1, power + 1
-    exponent = power + length - 1
+        length -= 1
+        power += 1
+    exponent = power + length - 1  # from here on, that of the scientific notation
     if resp != 3:
         is_plain = 0 <= exponent < 16
     else:
@@ -192,13 +216,17 @@ def _write_number(out: bytearray, at: int, data: bytes, end: int, value: float, 
 
 
 def _length_of(number: int) -> int:
-    length, limit = 1, 10
+    """Return the number of decimal digits, up to 19."""
+    length = 1
+    limit = 10
     while length < 19 and number >= limit:
-        length, limit = length + 1, limit * 10
+        length += 1
+        limit *= 10
     return length
 
 
 def _write_digits(out: bytearray, at: int, number: int, length: int) -> int:
+    """Write the last `length` digits of a number, padded with zeros."""
     for index in range(at + length - 1, at - 1, -1):
         out[index] = _ZERO + number % 10
         number //= 10
@@ -206,6 +234,7 @@ def _write_digits(out: bytearray, at: int, number: int, length: int) -> int:
 
 
 def _insert(out: bytearray, at: int, end: int, byte: int, count: int) -> int:
+    """Insert `count` copies of a byte into the output that ends at `end`. Returns its new end."""
     for index in range(end - 1, at - 1, -1):
         out[index + count] = out[index]
     for index in range(at, at + count):

@@ -34,6 +34,7 @@ def load_time(items: Items) -> Loading[int]:
 
 
 def save_chunk(chunk: chunk_loops.Chunk) -> Iterator[Item]:
+    """Yield a chunk's state, and then its words padded to its full size."""
     if chunk.is_compressed:
         yield from (chunk.size, chunk.count, chunk.bits, bits_of(chunk.first_value), chunk.first_time)
         yield from (chunk.last_time, chunk.step, bits_of(chunk.last_value), chunk.leading, chunk.trailing)
@@ -43,14 +44,18 @@ def save_chunk(chunk: chunk_loops.Chunk) -> Iterator[Item]:
 
 
 def load_chunk(items: Items, is_compressed: bool) -> Loading[chunk_loops.Chunk]:
-    """Decode the samples and encode them again, so that nothing else of the saved state has to be trusted."""
+    """Read what `save_chunk` has yielded. Raises ValueError if it is invalid.
+
+    The samples are decoded and encoded again, so that nothing else of the saved state has to be trusted.
+    """
     numbers = []
     for _ in range(10 if is_compressed else 3):
         numbers.append((yield from items.unsigned()))  # noqa: PERF401
     if is_compressed:
         size, count, _, first_bits, first_time = numbers[:5]
     else:
-        (first_time, count, size), first_bits = numbers, 0
+        first_time, count, size = numbers
+        first_bits = 0
     data = yield from items.string()
     require(0 < size == len(data) <= 2 * MAX_CHUNK_BYTES and size % 8 == 0, "a chunk has a wrong size")
     require(count <= 4 * size + 1, "a chunk is too short for its samples")
@@ -67,6 +72,7 @@ def load_chunk(items: Items, is_compressed: bool) -> Loading[chunk_loops.Chunk]:
 
 
 def saved_rules(rules: dict[bytes, bucket_loops.Bucket]) -> Iterator[tuple[bytes, bucket_loops.Bucket]]:
+    """Yield each rule to save. One with stale times is followed by a pseudo-rule that holds them."""
     for name, bucket in rules.items():
         yield name, bucket
         if bucket.stale_end:
@@ -75,17 +81,21 @@ def saved_rules(rules: dict[bytes, bucket_loops.Bucket]) -> Iterator[tuple[bytes
 
 
 def load_rules(items: Items) -> Loading[dict[bytes, bucket_loops.Bucket]]:
+    """Read the rules by destination. A pseudo-rule (see `STALE_PREFIX`) becomes its rule's stale times."""
     rules: dict[bytes, bucket_loops.Bucket] = {}
     for _ in range((yield from items.unsigned())):
-        name, bucket = (yield from items.string()), (yield from load_bucket(items))
+        name = yield from items.string()
+        bucket = yield from load_bucket(items)
         if name.startswith(STALE_PREFIX) and (owner := rules.get(name.removeprefix(STALE_PREFIX))):
-            owner.stale_start, owner.stale_end = bucket.alignment, bucket.alignment + bucket.duration
+            owner.stale_start = bucket.alignment
+            owner.stale_end = bucket.alignment + bucket.duration
         else:
             rules[name] = bucket
     return rules
 
 
 def save_bucket(bucket: bucket_loops.Bucket, version: int) -> Iterator[Item]:
+    """Yield a rule's settings, and the state of its open bucket in the layout of its aggregator."""
     if not bucket.count:
         bucket = bucket_loops.Bucket(bucket.kind, bucket.duration, bucket.alignment)
     count = int(bucket.count)
@@ -113,8 +123,11 @@ def save_bucket(bucket: bucket_loops.Bucket, version: int) -> Iterator[Item]:
 
 
 def load_bucket(items: Items) -> Loading[bucket_loops.Bucket]:
-    duration, alignment = (yield from load_time(items)), (yield from load_time(items))
-    kind, start = (yield from items.unsigned()), (yield from items.unsigned())
+    """Read what `save_bucket` has yielded. Raises ValueError if it is invalid."""
+    duration = yield from load_time(items)
+    alignment = yield from load_time(items)
+    kind = yield from items.unsigned()
+    start = yield from items.unsigned()
     require(0 < kind < len(bucket_loops.AGGREGATORS), "a rule has an unknown aggregator")
     require(start <= MAX_TIME or start == _NO_BUCKET, "a time is out of range")
     has_samples = (yield from items.unsigned()) if items.version >= NAN_VERSION else True
@@ -127,11 +140,15 @@ def load_bucket(items: Items) -> Loading[bucket_loops.Bucket]:
 
 
 def _load_state(items: Items, bucket: bucket_loops.Bucket) -> Loading[float]:
-    """Return the number of samples. It is 1 for an aggregator that does not count them."""
+    """Read the aggregator's state into `bucket`, and return the number of its samples.
+
+    That is 1 for an aggregator that does not count them.
+    """
     number = yield from items.double()
     match name := bucket_loops.AGGREGATORS[bucket.kind]:
         case b"min" | b"max" | b"range":
-            bucket.high, bucket.low = number, (yield from items.double())
+            bucket.high = number
+            bucket.low = yield from items.double()
             return 1
         case b"sum" | b"count" | b"countnan" | b"countall" | b"last":
             if items.version < 7:
@@ -142,16 +159,20 @@ def _load_state(items: Items, bucket: bucket_loops.Bucket) -> Loading[float]:
             bucket.first_value = number
             return 0 if (yield from items.unsigned()) else 1
         case b"avg":
-            bucket.total, count = number, (yield from items.double())
+            bucket.total = number
+            count = yield from items.double()
             bucket.total_is_mean = bool((yield from items.unsigned()))
             return count
         case b"twa":
-            bucket.total, bucket.last_time = number, (yield from items.unsigned())
-            bucket.last_value, numbers = (yield from items.double()), []
+            bucket.total = number
+            bucket.last_time = yield from items.unsigned()
+            bucket.last_value = yield from items.double()
+            numbers = []
             for _ in range(7):
                 numbers.append((yield from items.unsigned()))  # noqa: PERF401
             _, _, bucket.line_start, _, is_first, count, _ = numbers
             bucket.has_previous = not is_first
             return count
-    bucket.total, bucket.squares = number, (yield from items.double())
+    bucket.total = number
+    bucket.squares = yield from items.double()
     return (yield from items.unsigned())

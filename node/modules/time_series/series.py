@@ -3,8 +3,8 @@
 How it arises: a rule joins two keys, and each of them can be deleted, evicted, copied or moved by itself.
 The rule: each end names the other, and a rule is *in force* only while both keys exist and name each other.
 Nothing is cleaned up when a key goes, so deletions and reads change no other key, and replicas stay equal.
-A rule whose other end is missing rests. It goes on if that key comes back under its name, as when MIGRATE
-moves the two keys one after the other. A copy under another name is no end of any rule.
+A rule whose other end is missing is inactive. It goes on if that key comes back under its name, as when
+MIGRATE moves the two keys one after the other. A copy under another name is no end of any rule.
 """
 
 from __future__ import annotations
@@ -36,8 +36,11 @@ WRONG_TYPE = "ERR WRONGTYPE Operation against a key holding the wrong kind of va
 COUNTED_BITS = 512
 """The memory of the last chunk is counted in steps of this size, so most samples need no new count."""
 
-_UNCOMPRESSED, _COMPRESSED = 1, 2
-_BYTES_PER_SERIES, _BYTES_PER_LABEL, _BYTES_PER_RULE = 650, 150, 260
+_UNCOMPRESSED = 1
+_COMPRESSED = 2
+_BYTES_PER_SERIES = 650
+_BYTES_PER_LABEL = 150
+_BYTES_PER_RULE = 260
 _CHUNKS_PER_PIECE = 1000
 
 
@@ -51,13 +54,18 @@ class Series(ModuleValue):
     is_built_in = True
 
     def __init__(self, name: bytes, chunk_size: int, is_compressed: bool) -> None:
-        self.name, self.chunk_size = name, chunk_size
+        self.name = name
+        """The key under which the other ends of its rules know it."""
+        self.chunk_size = chunk_size
         self.timeline = Timeline([chunk_loops.Chunk(chunk_size, is_compressed)])
         self.retention = self.ignored_time = 0
         self.ignored_difference = 0.0
+        """With `ignored_time`, the limits of IGNORE: a new sample this close to the last one is dropped."""
         self.policy: bytes | None = None
+        """The duplicate policy. None stands for that of `ts-duplicate-policy`."""
         self.labels: Labels = ()
         self.source: bytes | None = None
+        """The key of the series whose rule writes to this one."""
         self.rules: dict[bytes, bucket_loops.Bucket] = {}
         """The open bucket of each rule, by the key of its destination. A rule has none if its count is 0."""
         self.recount()
@@ -97,12 +105,16 @@ class Series(ModuleValue):
         return {name: bucket for name, bucket in self.rules.items() if self.destination(db, name) is not None}
 
     def stored(self, db: Database, key: bytes) -> None:
+        """Make sure that the database indexes labels. Under a new key, the series loses its rules."""
         db.use_index(SeriesIndex)
         if key != self.name:
-            self.name, self.source, self.rules = key, None, {}
+            self.name = key
+            self.source = None
+            self.rules = {}
             self.recount()
 
     def renaming(self, db: Database, key: bytes, new_key: bytes) -> None:
+        """Before a RENAME, put the new key into the other end of each rule in force, and drop other rules."""
         series = changed_series(db, key)
         series.rules = series.rules_in_force(db)
         for name in series.rules:
@@ -124,7 +136,7 @@ class Series(ModuleValue):
     # --- as a value --------------------------------------------------------------------------------
 
     def recount(self) -> None:
-        """Call this after a change to a name, the labels or the rules."""
+        """Recompute the memory without the samples. Call this after a change to a name, labels or rules."""
         total = _BYTES_PER_SERIES + len(self.name) + len(self.source or b"")
         for name, value in self.labels:
             total += _BYTES_PER_LABEL + len(name) + len(value)
@@ -139,7 +151,7 @@ class Series(ModuleValue):
         )
 
     def effort(self) -> int:
-        """A chunk is saved at its full size."""
+        """Estimate the work of `save`. A chunk is saved at its full size."""
         return (self.memory_bytes() + self.timeline.tail.size) // 64 + 8 * len(self.timeline.chunks)
 
     def copied(self) -> Self:
@@ -149,6 +161,7 @@ class Series(ModuleValue):
         return series
 
     def pieces(self) -> list[object]:
+        """Return the chunks in groups, so that a large series is freed in steps."""
         chunks = self.timeline.chunks
         return [chunks[at : at + _CHUNKS_PER_PIECE] for at in range(0, len(chunks), _CHUNKS_PER_PIECE)]
 
@@ -162,11 +175,13 @@ class Series(ModuleValue):
         return islice(self.save(), 1, None)  # without the name
 
     def saved_version(self) -> int:
-        """Version 8 can hold NaN too, and more servers read it."""
+        """Return version 8 unless a rule counts NaN. It holds NaN samples too, and more servers read it."""
         return NAN_VERSION if any(bucket.counts_nan() for bucket in self.rules.values()) else 8
 
     def save(self) -> Iterator[Item]:
-        chunks, tail = self.timeline.chunks, self.timeline.tail
+        """Yield the items of RedisTimeSeries: the settings, the labels, the rules and the chunks."""
+        chunks = self.timeline.chunks
+        tail = self.timeline.tail
         yield from (self.name, self.retention, self.chunk_size)
         yield _COMPRESSED if tail.is_compressed else _UNCOMPRESSED
         yield from (tail.last_time, tail.last_value, sum(chunk.count for chunk in chunks))
@@ -175,7 +190,8 @@ class Series(ModuleValue):
         yield from (self.ignored_time, self.ignored_difference, len(self.labels))
         for label in self.labels:
             yield from label
-        rules, version = list(saved_rules(self.rules)), self.saved_version()
+        rules = list(saved_rules(self.rules))
+        version = self.saved_version()
         yield len(rules)
         for name, bucket in rules:
             yield name
@@ -186,15 +202,19 @@ class Series(ModuleValue):
 
     @classmethod
     def load(cls, items: Items) -> Loading[Self]:
-        name, retention = (yield from items.string()), (yield from load_time(items))
-        chunk_size, encoding = (yield from items.unsigned()), (yield from items.unsigned())
+        name = yield from items.string()
+        retention = yield from load_time(items)
+        chunk_size = yield from items.unsigned()
+        encoding = yield from items.unsigned()
         require(16 <= chunk_size <= MAX_CHUNK_SIZE and chunk_size % 8 == 0, "the chunk size is wrong")
         series = cls(name, chunk_size, not encoding & _UNCOMPRESSED)
-        for read in (items.unsigned, items.double, items.unsigned):  # the chunks have the same facts
+        # Skip the last sample and the number of samples, which the chunks have too.
+        for read in (items.unsigned, items.double, items.unsigned):
             yield from read()
         policy = yield from items.unsigned()
         require(policy < len(POLICIES), "the duplicate policy is unknown")
-        series.retention, series.policy = retention, POLICIES[policy]
+        series.retention = retention
+        series.policy = POLICIES[policy]
         if (yield from items.unsigned()):
             series.source = yield from items.string()
         if items.version >= 8:
@@ -210,6 +230,7 @@ class Series(ModuleValue):
         return series
 
     def _load_chunks(self, items: Items) -> Loading[None]:
+        """Read the chunks and check their order. Empty ones are dropped, unless there is no other."""
         chunks: list[chunk_loops.Chunk] = []
         last = self.timeline.tail
         for _ in range((yield from items.unsigned())):
@@ -222,6 +243,8 @@ class Series(ModuleValue):
 
 
 class SeriesIndex(LabelIndex):
+    """A database's index of labels. It skips the events that cannot change any."""
+
     types = (Series,)
     ignored_events = (
         *("ts.add", "ts.add:dest", "ts.incrby", "ts.decrby", "ts.del"),
@@ -233,6 +256,7 @@ class SeriesIndex(LabelIndex):
 
 
 def as_series(value: Value | None) -> Series:
+    """Return the value if it is a series. Raises CommandError for a missing key or another type."""
     if type(value) is not Series:
         raise CommandError(
             "ERR TSDB: the key does not exist" if value is None else WRONG_TYPE, is_conflict=True

@@ -19,6 +19,7 @@ from shoal.plugin import IS_COMPILED
 MAX_TIME = (1 << 63) - 1
 CHUNK_OVERHEAD = 192 if IS_COMPILED else 480
 SPLIT_FACTOR = 1.2
+"""A chunk that has outgrown the series' chunk size by this factor is split at its next late sample."""
 MAX_CHUNK_BYTES = 2 << 20
 """CHUNK_SIZE allows half of it. A chunk can grow when it gains or loses samples."""
 
@@ -26,9 +27,11 @@ Sample: TypeAlias = tuple[int, float]
 Samples: TypeAlias = "tuple[array[int], array[float]]"
 """Timestamps and their values."""
 
-_first_time, _last_time = attrgetter("first_time"), attrgetter("last_time")
+_first_time = attrgetter("first_time")
+_last_time = attrgetter("last_time")
 _count: Callable[[chunk_loops.Chunk], int] = attrgetter("count")
-_NO_TIMES, _NO_VALUES = array("Q"), array("d")
+_NO_TIMES = array("Q")
+_NO_VALUES = array("d")
 
 
 def no_samples() -> Samples:
@@ -36,18 +39,24 @@ def no_samples() -> Samples:
 
 
 class Timeline:
-    """Only `tail`, the last chunk, changes in place, so copies share the others. Only a sole one is empty."""
+    """The chunks of a series, in the order of time.
+
+    Only `tail`, the last chunk, changes in place, so copies share the others. A chunk is empty only if it is
+    the only one.
+    """
 
     __slots__ = ("chunks", "older_bytes", "tail")
 
     def __init__(self, chunks: list[chunk_loops.Chunk]) -> None:
-        self.chunks, self.tail = chunks, chunks[-1]
+        self.chunks = chunks
+        self.tail = chunks[-1]
         self.older_bytes = _bytes_of(chunks[:-1]) if len(chunks) > 1 else 0
         """The memory of all chunks but the tail."""
 
     def copied(self) -> Timeline:
         copy = Timeline([self.tail.copied()])
-        copy.chunks[:0], copy.older_bytes = self.chunks[:-1], self.older_bytes
+        copy.chunks[:0] = self.chunks[:-1]
+        copy.older_bytes = self.older_bytes
         return copy
 
     def check(self) -> None:
@@ -56,6 +65,7 @@ class Timeline:
         assert all(a.last_time < b.first_time for a, b in zip(self.chunks, self.chunks[1:], strict=False))
 
     def _replace(self, start: int, end: int, chunks: list[chunk_loops.Chunk]) -> None:
+        """Put `chunks` in place of those from `start` to before `end`. A new tail is unshared by a copy."""
         self.older_bytes += _bytes_of([self.tail, *chunks]) - _bytes_of(self.chunks[start:end])
         self.chunks[start:end] = chunks
         if self.chunks[-1] is not self.tail:
@@ -95,7 +105,8 @@ class Timeline:
         """Delete the samples from `low` to `high`, and return their number."""
         start = bisect_left(self.chunks, low, key=_last_time)
         end = bisect_right(self.chunks, high, key=_first_time)
-        touched, kept = self.chunks[start:end], []
+        touched = self.chunks[start:end]
+        kept = []
         for chunk in touched:
             if chunk.first_time < low or chunk.last_time > high:
                 times, values = chunk.samples()
@@ -124,8 +135,10 @@ def bounded(chunk: chunk_loops.Chunk) -> list[chunk_loops.Chunk]:
 
 
 def _halves(chunk: chunk_loops.Chunk) -> list[chunk_loops.Chunk]:
+    """Split a chunk in two, and shrink each to about the size that it uses, as RedisTimeSeries does."""
     times, values = chunk.samples()
-    middle, halves = (chunk.count + 1) // 2, []
+    middle = (chunk.count + 1) // 2
+    halves = []
     for part in (slice(middle), slice(middle, None)):
         half = chunk_loops.pack(times[part], values[part], chunk.size, chunk.is_compressed)
         used = (half.bits + 7) // 8
@@ -138,7 +151,7 @@ def _halves(chunk: chunk_loops.Chunk) -> list[chunk_loops.Chunk]:
 
 
 class Reader(range_loops.ChunkReader):
-    """Also finds single samples."""
+    """A `ChunkReader` that also finds single samples, and counts samples."""
 
     __slots__ = ()
 
@@ -153,7 +166,9 @@ class Reader(range_loops.ChunkReader):
         return (times[at], values[at]) if at >= 0 and times[at] >= self.earliest else None
 
     def at_or_after(self, time: int) -> Sample | None:
-        time, first = max(time, self.earliest), self.chunks[0]
+        """Return the first sample that is not earlier than `time`."""
+        time = max(time, self.earliest)
+        first = self.chunks[0]
         if time <= first.first_time and first.count:
             return first.first_time, first.first_value
         index = bisect_left(self.chunks, time, key=_last_time)
@@ -173,17 +188,19 @@ class Reader(range_loops.ChunkReader):
         return next((each for each in self.samples(low, high, is_reversed) if not isnan(each[1])), None)
 
     def neighbor(self, bucket: bucket_loops.Bucket, is_later: bool) -> Sample | None:
-        """Return the nearest sample beyond an end of the range."""
+        """Return the nearest sample that is not NaN after or before the queried part of a bucket."""
         if is_later:
             return self.first_number(min(bucket.end, bucket.latest + 1), MAX_TIME)
         return self.first_number(0, max(bucket.start, bucket.earliest) - 1, True)
 
     def count_near(self, low: int, high: int) -> int:
         """Return the number of samples in the chunks of a range, which is what reading it costs."""
-        first, last = range_loops.index_of(self.chunks, low), range_loops.index_of(self.chunks, high)
+        first = range_loops.index_of(self.chunks, low)
+        last = range_loops.index_of(self.chunks, high)
         return sum(chunk.count for chunk in self.chunks[first : last + 1])
 
     def count(self) -> int:
+        """Return the number of samples within the retention period."""
         index = range_loops.index_of(self.chunks, self.earliest)
         expired = bisect_left(self.decoded(index)[0], self.earliest) if self.earliest else 0
         return sum(map(_count, self.chunks[index:])) - expired

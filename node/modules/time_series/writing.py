@@ -36,14 +36,16 @@ _NAN = float("nan")
 
 
 def _parse_sample(call: Call, timestamp: bytes, text: bytes) -> Sample:
-    time, value = sample_text_loops.parse_timestamp(timestamp), sample_text_loops.parse_value(text)
+    """Parse a timestamp or `*`, and a value that is finite or NaN. Raises CommandError."""
+    time = sample_text_loops.parse_timestamp(timestamp)
+    value = sample_text_loops.parse_value(text)
     if math.isnan(value) and text.lower() not in (b"nan", b"-nan", b"+nan"):
         raise CommandError("ERR TSDB: invalid value")
     return (time if time >= 0 else _present_time(call, timestamp)), value
 
 
 def _present_time(call: Call, timestamp: bytes) -> int:
-    """Accept `*`, after `parse_timestamp` has refused it."""
+    """Return the present for `*`. Raises CommandError for any other text that `parse_timestamp` refused."""
     if timestamp != b"*":
         require_integer(timestamp, "ERR TSDB: invalid timestamp")
         raise CommandError("ERR TSDB: invalid timestamp, must be a nonnegative integer")
@@ -53,8 +55,13 @@ def _present_time(call: Call, timestamp: bytes) -> int:
 def _store(
     call: Call, series: Series, time: int, value: float, policy: bytes, runs: LateRuns | None = None
 ) -> bool:
-    """Add a sample, and apply the rules. Returns False if IGNORE drops it."""
-    db, tail = call.db, series.timeline.tail
+    """Add a sample, and apply the rules. Returns False if IGNORE drops it.
+
+    A sample at an existing timestamp is merged by the duplicate `policy`. Raises CommandError if that refuses
+    it, or if it is older than the retention period. TS.MADD passes `runs` to batch its late samples.
+    """
+    db = call.db
+    tail = series.timeline.tail
     previous = tail.last_time
     if (
         policy == b"last"
@@ -95,6 +102,7 @@ def _store(
 
 
 def _value_at(series: Series, time: int) -> float | None:
+    """Return the value at exactly this timestamp, or None."""
     if time == series.timeline.tail.last_time:
         return series.timeline.tail.last_value
     found = series.reader().at_or_after(time)
@@ -102,6 +110,7 @@ def _value_at(series: Series, time: int) -> float | None:
 
 
 def _merged(policy: bytes, old: float, new: float) -> float:
+    """Combine two values at one timestamp by the duplicate policy. A number wins over NaN."""
     if policy == b"block":
         raise CommandError(_DUPLICATE, is_conflict=True)
     if math.isnan(old) or math.isnan(new):
@@ -110,14 +119,18 @@ def _merged(policy: bytes, old: float, new: float) -> float:
 
 
 def _append(db: Database, key: bytes, series: Series, time: int, value: float, event: str) -> bool:
-    """A shortcut for `_store` and `changed`. It takes a later sample that fits in the last chunk."""
+    """Append a sample and report the change, as a fast path for `_store`.
+
+    Returns False, and changes nothing, unless the sample is the latest, IGNORE is off and the chunk has room.
+    """
     tail = series.timeline.tail
-    previous, bits = tail.last_time, tail.bits
+    previous = tail.last_time
+    bits = tail.bits
     if time <= previous or series.ignored_time or not tail.append(time, value):
         return False
     if not bucket_loops.add_to_open(series.rules, time, value):
         follow_append(db, series, previous, time, value)
-    if tail.bits ^ bits < COUNTED_BITS:
+    if tail.bits ^ bits < COUNTED_BITS:  # both are in the same step, so the counted memory is unchanged
         db.changed_in_place(key, event)
     else:
         db.changed(key, event)
@@ -125,7 +138,9 @@ def _append(db: Database, key: bytes, series: Series, time: int, value: float, e
 
 
 def add(call: Call, key: bytes, timestamp: bytes, text: bytes, *words: bytes) -> Reply:
-    db, value = call.db, sample_text_loops.parse_value(text)
+    """TS.ADD: try the fast path of a plain append to an existing series, or else call `_add`."""
+    db = call.db
+    value = sample_text_loops.parse_value(text)
     series = db.for_change(key)
     if type(series) is Series and not math.isnan(value) and _are_harmless(words):
         time = call.now_ms if timestamp == b"*" else sample_text_loops.parse_timestamp(timestamp)
@@ -137,7 +152,7 @@ def add(call: Call, key: bytes, timestamp: bytes, text: bytes, *words: bytes) ->
 
 
 def _are_harmless(words: Sequence[bytes]) -> bool:
-    """An append to an existing series ignores all options, but refuses a wrong ON_DUPLICATE."""
+    """Whether an append to an existing series can ignore these options: all but a wrong ON_DUPLICATE."""
     at = _position_after(b"ON_DUPLICATE", words)
     return not at or (at < len(words) and words[at].lower() in POLICIES)
 
@@ -153,17 +168,23 @@ def _position_after(keyword: bytes, words: Sequence[bytes]) -> int:
 def _add(
     call: Call, key: bytes, series: Value | None, timestamp: bytes, text: bytes, words: Sequence[bytes]
 ) -> Reply:
+    """Run any case of TS.ADD, and create the series if needed. Returns the timestamp.
+
+    The command is propagated in a rewritten form if its result depends on the clock or on our directives.
+    """
     time, value = _parse_sample(call, timestamp, text)
     db = call.db
     is_rewritten = series is None or timestamp == b"*"
     if series is None:
-        series, words = create_for_sample(call, key, Options("ts.add", words)), ()
+        series = create_for_sample(call, key, Options("ts.add", words))
+        words = ()
     elif type(series) is not Series:
         raise CommandError(_NOT_A_SERIES, is_conflict=True)
     at = _position_after(b"ON_DUPLICATE", words)
     policy = parse_policy(words[at:]) if at else series.policy
     if policy is None:
-        policy, is_rewritten = default_policy(call), True
+        policy = default_policy(call)
+        is_rewritten = True
     if not _store(call, series, time, value, policy):
         return series.timeline.tail.last_time
     if is_rewritten and call.keyspace.is_propagating:
@@ -173,13 +194,18 @@ def _add(
 
 
 def add_many(call: Call, *words: bytes) -> Reply:
-    """Each sample succeeds or fails by itself. Replicas get those that were stored.
+    """TS.MADD: add samples, each of which succeeds or fails by itself. Replicas get those that were stored.
 
     They get them one by one if a series has no policy of its own, or if a rule may write to it in between.
     """
     if len(words) % 3:
         raise wrong_arity("ts.madd")
-    db, keys, stored, found, is_one_by_one, runs = call.db, words[::3], [], {}, False, None
+    db = call.db
+    keys = words[::3]
+    stored = []
+    found = {}
+    is_one_by_one = False
+    runs = None
     for key in keys:
         if key not in found and type(each := db.peek(key)) is Series:
             found[key] = each
@@ -193,7 +219,9 @@ def add_many(call: Call, *words: bytes) -> Reply:
         check_destinations(call, found, words, not is_one_by_one, are_appends)
     replies: list[Reply] = []
     for at in range(0, len(words), 3):
-        key, timestamp, text = words[at], words[at + 1], words[at + 2]
+        key = words[at]
+        timestamp = words[at + 1]
+        text = words[at + 2]
         try:
             time, value = _parse_sample(call, timestamp, text)
             if type(series := db.for_change(key)) is not Series:
@@ -242,6 +270,7 @@ def _are_ordinary_appends(found: dict[bytes, Series], words: Sequence[bytes], no
 def _propagate_samples(
     call: Call, stored: list[tuple[bytes, int, bytes, bytes]], is_one_by_one: bool
 ) -> None:
+    """Propagate the stored samples: each as a TS.ADD with its policy, or all as one TS.MADD."""
     if is_one_by_one:
         for key, time, text, policy in stored:
             call.propagate(b"TS.ADD", key, b"%d" % time, text, b"ON_DUPLICATE", policy)
@@ -261,6 +290,10 @@ def decrease(call: Call, key: bytes, amount: bytes, *words: bytes) -> Reply:
 def _change_by(
     call: Call, key: bytes, amount: bytes, words: Sequence[bytes], command: str, sign: int
 ) -> Reply:
+    """Run TS.INCRBY or TS.DECRBY: store the last value plus `sign` times `amount`, and return the timestamp.
+
+    That must not be before the last sample. The series is created if needed.
+    """
     db = call.db
     series = db.for_change(key)
     if series is not None and type(series) is not Series:
@@ -288,6 +321,7 @@ def _change_by(
 
 
 def _time_among(call: Call, command: str, words: Sequence[bytes]) -> int:
+    """Return the operand of the option TIMESTAMP, or the present if it is `*` or the option is absent."""
     at = _position_after(b"TIMESTAMP", words)
     if at == len(words):
         raise wrong_arity(command)
@@ -297,6 +331,7 @@ def _time_among(call: Call, command: str, words: Sequence[bytes]) -> int:
 
 
 def delete(call: Call, key: bytes, start: bytes, end: bytes) -> Reply:
+    """TS.DEL: delete the samples in a range, update the rules, and return the number of deleted samples."""
     low, high = parse_interval(start, end)
     db = call.db
     series = changed_series(db, key)

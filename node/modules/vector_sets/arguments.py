@@ -19,6 +19,7 @@ def wrong_arity(name: str) -> CommandError:
 
 
 def bounded(text: bytes, error: str, lowest: int = 1, highest: int = MAX_INTEGER) -> int:
+    """Parse an integer from `lowest` to `highest`, inclusive. Raises `error` for anything else."""
     number = require_integer(text, error)
     if not lowest <= number <= highest:
         raise CommandError(error)
@@ -43,7 +44,9 @@ def dimension_mismatch(given: int, stored: int) -> CommandError:
 
 
 def check_fits_projection(vector: Vector, projection: Vector) -> None:
-    given, expected = len(vector), projection.shape[1]
+    """Refuse a vector whose dimension is not the one that the matrix of REDUCE takes as its input."""
+    given = len(vector)
+    expected = projection.shape[1]
     if given != expected:
         raise CommandError(
             f"ERR Input dimension mismatch for projection - got {given} but projection expects {expected}"

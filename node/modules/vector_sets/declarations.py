@@ -36,6 +36,7 @@ def _flags(*names: str) -> list[Arg]:
 def _declare(
     name: str, function: str, arity: int, flags: Flag, complexity: str, summary: str, *arguments: Arg
 ) -> None:
+    """Declare a command with one key. `function` is its handler as `module.name`, imported on first use."""
     file, handler = function.split(".")
     use = KeyUse.RW | KeyUse.UPDATE if Flag.WRITE in flags else KeyUse.RO
     declare = command(
@@ -51,7 +52,8 @@ _VECTORS = (
     Arg("blob", token="FP32"),
     block("values", Arg("count", "integer"), Arg("value", "double", multiple=True), token="VALUES"),
 )
-_READ, _LOOK_UP = Flag.READONLY, Flag.READONLY | Flag.FAST
+_READ = Flag.READONLY
+_LOOK_UP = Flag.READONLY | Flag.FAST
 _LOG = "O(log(N)) for N elements."
 
 # fmt: off

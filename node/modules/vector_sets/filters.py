@@ -45,6 +45,7 @@ _OPERAND = re.compile(
 )
 _OPERATOR = re.compile(rb"\s*+(\*\*|[<>=!]=|&&|\|\||and|or|in|[-+*/%<>)])")
 _TOKENS = re.compile(rb"""(?:%b|["'].*|[][\w\s.,()*/%%<>=!&|+-])*+""" % _STRING, re.DOTALL)
+"""The start of an expression, up to the first character that can belong to no token."""
 
 
 class _Operator(NamedTuple):
@@ -82,6 +83,8 @@ _Step = Column | str | _Operator
 
 
 class Filter:
+    """A parsed expression. Parsing and testing spend the budget, and raise CommandError if it ends."""
+
     def __init__(self, text: bytes, budget: Budget) -> None:
         if len(text) > MAX_BYTES:
             raise CommandError(f"ERR a FILTER expression has at most {MAX_BYTES} bytes")
@@ -91,10 +94,16 @@ class Filter:
         except ValueError:
             near = _TOKENS.sub(b"", text, count=1) or text  # as in Redis, only a stray character is located
             raise CommandError(b"ERR syntax error in FILTER expression near: " + near) from None
-        self._names, self._budget = {step for step in self._steps if type(step) is str}, budget
+        self._names = {step for step in self._steps if type(step) is str}
+        """The fields that the expression reads."""
+        self._budget = budget
 
     def passing(self, rows: Sequence[int], attributes: Sequence[bytes]) -> Iterator[int]:
-        """An element never passes without attributes, or if a field is missing or holds an object."""
+        """Yield those of `rows` whose JSON attributes pass the filter. `attributes` is indexed by row.
+
+        An element never passes without attributes, or if a field is missing or holds an object. Rows with too
+        much text to decode at once are tested in halves.
+        """
         texts = [attributes[row] for row in rows]
         size = sum(map(len, texts))
         if size > MAX_ATTRIBUTES_BYTES:
@@ -106,6 +115,7 @@ class Filter:
         self._budget.spend(2 * len(rows), size)
         objects = {row: _decoded(text) for row, text in zip(rows, texts, strict=True) if text}
         for name in self._names:
+            # The default is a dict, so one test drops both a missing field and one that holds an object.
             objects = {row: each for row, each in objects.items() if type(each.get(name, each)) is not dict}
         if objects:
             self._budget.spend(_UNITS_PER_STEP * len(self._steps) + len(self._names) * len(objects))
@@ -113,10 +123,12 @@ class Filter:
                 name: Column.of([from_json(each[name]) for each in objects.values()]) for name in self._names
             }
             passes = self._evaluate(fields).truths.tolist()
+            # An expression without fields has one result for all rows.
             yield from compress(objects, passes if len(passes) > 1 else passes * len(objects))
 
     @np.errstate(all="ignore")
     def _evaluate(self, fields: dict[str, Column]) -> Column:
+        """Run the postfix steps on a stack, with the fields' values for all rows at once."""
         stack: list[Column] = []
         for step in self._steps:
             if isinstance(step, _Operator):
@@ -129,6 +141,7 @@ class Filter:
 
 
 def _decoded(attributes: bytes) -> dict[str, Any]:
+    """Return the fields of a JSON object. Invalid JSON and other values have none."""
     try:
         fields = msgspec.json.decode(attributes)
     except (ValueError, msgspec.MsgspecError, RecursionError):
@@ -137,9 +150,13 @@ def _decoded(attributes: bytes) -> dict[str, Any]:
 
 
 def _postfix(text: bytes) -> Iterator[_Step]:
-    """Dijkstra's shunting yard. Raises ValueError for a syntax error."""
+    """Yield the steps of an expression in postfix order, by Dijkstra's shunting-yard algorithm.
+
+    `waiting` is the stack of operators and open parentheses. Raises ValueError for a syntax error.
+    """
     waiting: list[_Operator] = []
-    position, wants_operand = 0, True
+    position = 0
+    wants_operand = True
     while wants_operand or position < len(text):
         token = (_OPERAND if wants_operand else _OPERATOR).match(text, position)
         if token is None:
@@ -151,7 +168,8 @@ def _postfix(text: bytes) -> Iterator[_Step]:
             yield _operand(token)
             wants_operand = False
         else:
-            current = _BINARY.get(token[1])
+            current = _BINARY.get(token[1])  # None for a closing parenthesis
+            # `**` is right-associative, so an earlier `**` stays on the stack.
             lowest = 0 if current is None else current.precedence + (current is _POWER)
             while waiting and waiting[-1].precedence >= lowest:
                 yield waiting.pop()
@@ -166,6 +184,7 @@ def _postfix(text: bytes) -> Iterator[_Step]:
 
 
 def _operand(token: re.Match[bytes]) -> Column | str:
+    """Return the step for a match of `_OPERAND`: the name of a field, or a column with one literal."""
     if token["field"]:
         return token["field"].decode()
     if token["list"] is not None:
@@ -174,4 +193,5 @@ def _operand(token: re.Match[bytes]) -> Column | str:
 
 
 def _literal(text: bytes) -> Value:
+    """Return a number, or a string without its quotes. Escapes are not decoded."""
     return text[1:-1] if text[0] in b"\"'" else float(text)

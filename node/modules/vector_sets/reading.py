@@ -55,12 +55,17 @@ def attributes(call: Call, key: bytes, name: bytes) -> Reply:
 
 
 def embedding(call: Call, key: bytes, name: bytes, *options: bytes) -> Reply:
+    """VEMB: return an element's vector, as far as its quantization has preserved it.
+
+    With RAW, return the name of the quantization, the stored bytes, the norm, and for Q8 the range.
+    """
     if any(option.upper() != b"RAW" for option in options):
         raise CommandError("ERR invalid option")
     vectors = call.db.read_as(key, VectorSet)
     if vectors is None or name not in vectors.rows:
         return None
-    layout, record = vectors.layout, vectors.records[vectors.rows[name]]
+    layout = vectors.layout
+    record = vectors.records[vectors.rows[name]]
     if not options:
         values: list[Reply] = layout.decode(record).tolist()
         return values
@@ -87,6 +92,10 @@ def info(call: Call, key: bytes) -> Reply:
 
 
 def random_members(call: Call, key: bytes, *args: bytes) -> Reply:
+    """VRANDMEMBER: return one random name, or with a count a list of them.
+
+    A positive count gives distinct names. A negative one gives exactly that many, which may repeat.
+    """
     if len(args) > 1:
         raise wrong_arity("vrandmember")
     count = require_integer(args[0], "ERR COUNT value is not an integer") if args else 1
@@ -99,7 +108,7 @@ def random_members(call: Call, key: bytes, *args: bytes) -> Reply:
         return [*call.rng.sample(vectors.names, min(count, len(vectors)))]
     if -count > MAX_REPEATED_MEMBERS:
         raise CommandError("ERR value is out of range")
-    if not call.may_answer_with(-count):
+    if not call.may_answer_with(-count):  # it exceeds the output limit, so the client is disconnected
         return []
     budget = Budget.for_read(call, size=MAX_REPEATED_BYTES, error=_TOO_LARGE)
     if -count > max(len(vectors), _NAMES_PER_STEP) and call.can_wait:
@@ -110,12 +119,17 @@ def random_members(call: Call, key: bytes, *args: bytes) -> Reply:
 
 
 def _random_rows(call: Call, size: int, count: int) -> Rows:
+    """Return `count` random numbers below `size`, by scaling random fractions of 32 bits."""
     return np.frombuffer(call.rng.randbytes(4 * count), "<u4").astype(np.int64) * size >> 32
 
 
 def _long_sample(call: Call, names: list[bytes], count: int, budget: Budget) -> Steps:
-    """The sample is larger than the set, so each name is encoded only once."""
-    encoded, sizes = np.empty(len(names), object), np.empty(len(names), np.int64)
+    """Build the RESP reply for `count` random names in steps, between which other clients are served.
+
+    The sample is larger than the set, so each name is encoded only once.
+    """
+    encoded = np.empty(len(names), object)
+    sizes = np.empty(len(names), np.int64)
     for start in range(0, len(names), _NAMES_PER_STEP):
         some = names[start : (end := start + _NAMES_PER_STEP)]
         encoded[start:end] = [b"$%d\r\n%b\r\n" % (len(name), name) for name in some]
@@ -132,6 +146,10 @@ def _long_sample(call: Call, names: list[bytes], count: int, budget: Budget) -> 
 
 
 def range_(call: Call, key: bytes, start: bytes, end: bytes, *args: bytes) -> Reply:
+    """VRANGE: return the names in a lexicographical range. A negative count, the default, means all.
+
+    A bound is `[name` (inclusive), `(name` (exclusive), or `-` or `+` for none.
+    """
     if len(args) > 1:
         raise wrong_arity("vrange")
     count = bounded(args[0], "ERR invalid COUNT value", -MAX_INTEGER - 1) if args else -1

@@ -25,14 +25,16 @@ LINKS = 16
 """A record names this many older elements that were nearest when it was added. See `stored_form.py`."""
 TAIL = struct.Struct(f"<ffQ{LINKS}I")
 """Follows the code: the norm, the range of Q8, the id, and how much smaller the id of each link is, or 0."""
-_SCALE_BYTES = _ID_BYTES = 8
+_SCALE_BYTES = 8
+"""The norm and the range, with which the tail begins."""
+_ID_BYTES = 8
 _Q8_SQUARED = np.float32(127 * 127)
 _ZERO, _ONE, _TWO = (np.array(number, np.float32) for number in range(3))
 """numpy would convert a number of Python on each use."""
 
 
 class Quantization(IntEnum):
-    """Redis's names and numbers."""
+    """How a vector's components are stored. The names and numbers are those of Redis."""
 
     f32 = 0
     int8 = 1
@@ -40,10 +42,15 @@ class Quantization(IntEnum):
 
 
 class Layout:
-    """Encodes and compares the records of one dimension and quantization."""
+    """Encodes and compares the records of one dimension and quantization.
+
+    A record is the *code*, which is the quantized unit vector, followed by `TAIL`.
+    """
 
     def __init__(self, dimensions: int, quantization: Quantization) -> None:
-        self.dimensions, self.quantization = dimensions, quantization
+        self.dimensions = dimensions
+        self.quantization = quantization
+        # The type and number of a code's items, by quantization. Bits are padded to whole 64-bit words.
         element, count = [("<f4", dimensions), ("i1", dimensions), ("u1", (dimensions + 63) // 64 * 8)][
             quantization
         ]
@@ -65,21 +72,28 @@ class Layout:
         elif self.quantization is Quantization.int8:
             largest = np.abs(unit).max()
             scaled = (unit * (np.float32(127) / largest if largest else 0)).astype(np.float64)
+            # Round half away from zero.
             code = (scaled + np.copysign(0.5, scaled)).astype(np.int8).tobytes()
         else:
             code = unit.astype("<f4").tobytes()
         return code + TAIL.pack(norm, largest, 0, *[0] * LINKS)
 
     def with_links(self, record: bytes, id_: int, linked_ids: Sequence[int]) -> bytes:
+        """Return a record with this id, and with links to at most `LINKS` of the given elements.
+
+        A link is stored as a positive 32-bit difference of ids, so one to a newer or far older element is
+        lost.
+        """
         gaps = [id_ - other for other in linked_ids if 0 < id_ - other < 1 << 32][:LINKS]
         tail = TAIL.pack(0, 0, id_, *gaps, *[0] * (LINKS - len(gaps)))
         return self.contents(record) + tail[_SCALE_BYTES:]
 
     def contents(self, record: bytes) -> bytes:
-        """The code, the norm and the range. Only these are the same on a primary and its replicas."""
+        """Return the code, the norm and the range. Only these are the same on a primary and its replicas."""
         return record[: self.code_bytes + _SCALE_BYTES]
 
     def tail(self, record: bytes) -> tuple[Any, ...]:
+        """Return the fields of `TAIL`: the norm, the range, the id, and then the links."""
         return TAIL.unpack_from(record, self.code_bytes)
 
     def ids(self, records: Iterable[bytes]) -> list[int]:
@@ -87,14 +101,17 @@ class Layout:
         return [int.from_bytes(record[start : start + _ID_BYTES], "little") for record in records]
 
     def code(self, record: bytes) -> NDArray[Any]:
+        """Return a record's quantized vector, without copying it."""
         return np.frombuffer(record, self._element, self.code_bytes // self._element.itemsize)
 
     def shape(self, links: int, effort: int) -> Shape:
+        """Return the parameters of an HNSW graph for such records, with M `links` and the EF `effort`."""
         if self.quantization is Quantization.bin:
             return Shape(self.code_bytes * 8, "hamming", "b1", links, effort)
         return Shape(self.dimensions, "cos", ["f16", "i8"][self.quantization], links, effort)
 
     def for_graph(self, record: bytes) -> NDArray[Any]:
+        """Return a record's vector in the type that `shape` gives the graph: 32-bit floats become 16-bit."""
         code = self.code(record)
         if self.quantization is Quantization.f32:
             code = np.fmax(np.fmin(code, 1), -1).astype(np.float16)
@@ -103,7 +120,8 @@ class Layout:
     @np.errstate(all="ignore")
     def decode(self, record: bytes) -> Vector:
         """Return the vector as well as it is known. Of a binary one, only the signs are."""
-        code, (norm, largest, *_) = self.code(record), self.tail(record)
+        code = self.code(record)
+        norm, largest, *_ = self.tail(record)
         vector: Vector
         if self.quantization is Quantization.bin:
             vector = np.unpackbits(code, count=self.dimensions, bitorder="little") * np.float32(2) - 1
@@ -116,7 +134,8 @@ class Layout:
     @np.errstate(all="ignore")
     def distances(self, query: bytes, records: Sequence[bytes]) -> Vector:
         """The cosine distance of each record from the query, between 0 and 2."""
-        rows, wanted = np.frombuffer(b"".join(records), self._dtype), self.code(query)
+        rows = np.frombuffer(b"".join(records), self._dtype)
+        wanted = self.code(query)
         if self.quantization is Quantization.bin:
             different = np.unpackbits(rows["code"] ^ wanted, axis=1).sum(axis=1, dtype=np.float32)
             products = 1 - different * np.float32(2 / self.dimensions)
@@ -132,7 +151,10 @@ layout_of = lru_cache(maxsize=64)(Layout)
 
 
 def hadamard(rows: int, columns: int) -> Vector:
-    """The matrix of REDUCE. An entry is negative if its two indexes share an odd number of bits."""
+    """Return the projection matrix of REDUCE: part of a Hadamard matrix, scaled by 1 / sqrt(columns).
+
+    An entry is negative if its two indexes share an odd number of bits.
+    """
     signs = np.ones((1, columns), np.float32)
     while len(signs) < rows:
         flips = np.where(np.arange(columns) & len(signs), np.float32(-1), np.float32(1))
@@ -143,6 +165,9 @@ def hadamard(rows: int, columns: int) -> Vector:
 
 @np.errstate(all="ignore")
 def project(matrix: Vector, vector: Vector) -> Vector:
-    """Sums with double precision, so that the order in which a CPU adds does not show."""
+    """Multiply a vector by the matrix of REDUCE.
+
+    It sums with double precision, so that the order in which a CPU adds does not show.
+    """
     projected: Vector = np.einsum("ij,j->i", matrix, vector, dtype=np.float64).astype(np.float32)
     return projected

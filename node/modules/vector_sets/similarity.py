@@ -18,9 +18,13 @@ from shoal.node.modules.vector_sets.records import project
 from shoal.node.modules.vector_sets.vector_set import VectorSet
 from shoal.plugin import Budget, Call, CommandError, Reply, require_float
 
-DEFAULT_COUNT, DEFAULT_EFFORT, FILTERED_PER_RESULT = 10, 100, 100
+DEFAULT_COUNT = 10
+DEFAULT_EFFORT = 100
+FILTERED_PER_RESULT = 100
+"""The default of FILTER-EF is this many times COUNT."""
 
-_SPARE_WORK, _WORK_PER_ELEMENT = 1_500_000, 16
+_SPARE_WORK = 1_500_000
+_WORK_PER_ELEMENT = 16
 """A filter may read the whole set and apply a few terms to it. Beyond that, it gets about half a second."""
 _TOO_MUCH_WORK = "ERR the FILTER expression needs too much work, shorten it or lower FILTER-EF"
 _MAX_BATCH_ROWS = 512
@@ -33,15 +37,25 @@ Matches = list[tuple[int, float]]
 
 @dataclass
 class _Options:
+    """The options of VSIM."""
+
     flags: set[bytes] = field(default_factory=set)
     count: int = DEFAULT_COUNT
     epsilon: float = 2
+    """The greatest difference between a match's score and 1."""
     effort: int = DEFAULT_EFFORT
+    """EF: how many candidates a search of the graph considers."""
     filter: Filter | None = None
     filter_effort: int = 0
+    """FILTER-EF, or 0 for its default."""
 
 
 def similar(call: Call, key: bytes, *args: bytes) -> Reply:
+    """VSIM: return the nearest elements, with their scores and attributes if asked.
+
+    A score maps the cosine distance, from 0 to 2, to a similarity from 1 to 0. RESP2 gets a flat list. RESP3
+    gets a map by name, if there is more than the names.
+    """
     vectors = call.db.read_as(key, VectorSet)
     if vectors is None:
         return []
@@ -62,6 +76,10 @@ def similar(call: Call, key: bytes, *args: bytes) -> Reply:
 
 
 def _parse_query(vectors: VectorSet, args: Sequence[bytes]) -> tuple[bytes, Sequence[bytes]]:
+    """Parse `ELE name`, `FP32` or `VALUES`. Return the query as a record, and the arguments that follow.
+
+    In a set with REDUCE, a vector may have the original dimension, and is then projected, or the reduced one.
+    """
     if args[0].upper() == b"ELE":
         if args[1] not in vectors.rows:
             raise CommandError("ERR element not found in set")
@@ -78,7 +96,8 @@ def _parse_query(vectors: VectorSet, args: Sequence[bytes]) -> tuple[bytes, Sequ
 
 
 def _parse_options(args: Sequence[bytes], budget: Budget) -> _Options:
-    options, words = _Options(), iter(args)
+    options = _Options()
+    words = iter(args)
     for text in words:
         word = text.upper()
         if word in _FLAGS:
@@ -103,6 +122,10 @@ def _parse_options(args: Sequence[bytes], budget: Budget) -> _Options:
 
 
 def _search(vectors: VectorSet, query: bytes, options: _Options) -> Matches:
+    """Return the COUNT nearest rows that pass the filter, if there is one. TRUTH asks for an exact scan.
+
+    A filter tests the proposed rows in growing batches, until enough have passed.
+    """
     effort = None if b"TRUTH" in options.flags else options.effort
     if options.filter is None:
         return list(zip(*vectors.nearest(query, options.count, effort), strict=True))
@@ -114,7 +137,8 @@ def _search(vectors: VectorSet, query: bytes, options: _Options) -> Matches:
         start = 0
         while start < len(rows) and len(passed) < options.count:
             passed += options.filter.passing(rows[start : start + batch], vectors.attributes)
-            start, batch = start + batch, min(4 * batch, _MAX_BATCH_ROWS)
+            start += batch
+            batch = min(4 * batch, _MAX_BATCH_ROWS)
         if len(passed) >= options.count:
             break
         tested.update(rows)
@@ -130,29 +154,34 @@ def _rows_to_test(
     Where the graph cannot propose them all, a scan would be slow, and any other rows make up the number.
     """
     visits = max(options.filter_effort or options.count * FILTERED_PER_RESULT, options.count)
-    most, limit = visits * 2 * vectors.links, vectors.graph.max_candidates
+    max_rows = visits * 2 * vectors.links
+    graph_limit = vectors.graph.max_candidates
     wanted = max(options.effort, 2 * options.count)
     while effort is not None and vectors.is_approximate(wanted):
         yield vectors.nearest(query, wanted, effort)[0]
-        if wanted >= most:
+        if wanted >= max_rows:
             return
-        if wanted == limit:
-            if visits > limit or most >= len(vectors):
+        if wanted == graph_limit:
+            if visits > graph_limit or max_rows >= len(vectors):
                 break
-            yield range(most - wanted)
+            yield range(max_rows - wanted)
             return
-        wanted = min(8 * wanted, most, limit)
+        wanted = min(8 * wanted, max_rows, graph_limit)
     yield vectors.nearest(query, len(vectors), None)[0]
 
 
 def links(call: Call, key: bytes, name: bytes, *options: bytes) -> Reply:
-    """Reply with one layer, which has the element's nearest neighbors."""
+    """VLINKS: reply with one layer, which has the element's M nearest neighbors.
+
+    They come from a search, since the graph does not show its links.
+    """
     if [option.upper() for option in options] not in ([], [b"WITHSCORES"]):
         raise wrong_arity("vlinks")
     vectors = call.db.read_as(key, VectorSet)
     if vectors is None or name not in vectors.rows:
         return None
-    own, count = vectors.rows[name], vectors.links
+    own = vectors.rows[name]
+    count = vectors.links
     rows, distances = vectors.nearest(vectors.records[own], count + 1, DEFAULT_EFFORT)
     if own in rows:
         del distances[rows.index(own)]

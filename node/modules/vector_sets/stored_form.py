@@ -29,11 +29,13 @@ from shoal.node.modules.vector_sets.records import (
 )
 from shoal.plugin import Item, Items, Loading
 
-MIN_LINKS, MAX_LINKS = 4, 4096
+MIN_LINKS = 4
+MAX_LINKS = 4096
 
-_HAS_PROJECTION, _HAS_ATTRIBUTES = 1, 2
+_HAS_PROJECTION = 1
+_HAS_ATTRIBUTES = 2
 _MAX_DEGREE = 1000
-"""Many equal vectors would all link to the same few."""
+"""Bounds an element's links from newer ones, since many equal vectors would all link to the same few."""
 _MAX_ID = 1 << 62
 _ROWS_PER_PAUSE = 50
 _SCALES = struct.Struct("<Q")
@@ -41,6 +43,8 @@ _SCALES = struct.Struct("<Q")
 
 
 class Contents(NamedTuple):
+    """What a save needs of a set. `links` is M, and the three lists have an entry for each element."""
+
     layout: Layout
     links: int
     projection: Vector | None
@@ -50,6 +54,8 @@ class Contents(NamedTuple):
 
 
 class Header(NamedTuple):
+    """What precedes the elements in the stored form. `links` is M, and `size` is their number."""
+
     layout: Layout
     links: int
     projection: Vector | None
@@ -58,7 +64,10 @@ class Header(NamedTuple):
 
 
 def save(contents: Contents) -> Iterator[Item]:
-    layout, projection, has_attributes = contents.layout, contents.projection, any(contents.attributes)
+    """Yield the items of a set in Redis's format: the header, and then each element. None is a pause."""
+    layout = contents.layout
+    projection = contents.projection
+    has_attributes = any(contents.attributes)
     yield from (layout.dimensions, len(contents.names), layout.quantization | contents.links << 8)
     yield _HAS_PROJECTION * (projection is not None) | _HAS_ATTRIBUTES * has_attributes
     if projection is not None:
@@ -69,13 +78,17 @@ def save(contents: Contents) -> Iterator[Item]:
         links = neighbors.pop(id_)
         yield from (name, attributes) if has_attributes else (name,)
         yield record[: layout.code_bytes]
+        # How many numbers follow, the id, the level, and the only layer's number of links and capacity.
         yield from (5 + len(links), id_, 0, len(links), max(len(links), 2 * contents.links))
         yield from sorted(links, reverse=True)
         yield _SCALES.unpack_from(record, layout.code_bytes)[0]
 
 
 def _mutual_links(contents: Contents) -> Generator[None, None, dict[int, array[int]]]:
-    """Return the ids of each element's neighbors, by its id."""
+    """Return the ids of each element's neighbors, by its id. It yields so that the save can pause.
+
+    An element is linked both ways with the one in the previous row, and with those that its record names.
+    """
     layout = contents.layout
     neighbors: dict[int, array[int]] = {}
     for row, record in enumerate(contents.records):
@@ -98,14 +111,19 @@ def _mutual_links(contents: Contents) -> Generator[None, None, dict[int, array[i
 
 
 def load_header(items: Items) -> Loading[Header]:
-    dimensions, size = (yield from items.unsigned()), (yield from items.unsigned())
-    settings, flags = (yield from items.unsigned()), (yield from items.unsigned())
+    """Read what precedes the elements. Raises ValueError if it is damaged."""
+    dimensions = yield from items.unsigned()
+    size = yield from items.unsigned()
+    settings = yield from items.unsigned()
+    flags = yield from items.unsigned()
+    # The low byte of the settings is the quantization, and the rest is M.
     links = settings >> 8 or 16  # the first files had no M
     if not (0 < dimensions <= MAX_DIMENSIONS and size and MIN_LINKS <= links <= MAX_LINKS):
         raise ValueError("a vector set has an impossible dimension, size or M")
     projection = None
     if flags & _HAS_PROJECTION:
-        columns, matrix = (yield from items.unsigned()), (yield from items.string())
+        columns = yield from items.unsigned()
+        matrix = yield from items.string()
         if not 0 < columns <= MAX_DIMENSIONS or len(matrix) != 4 * dimensions * columns:
             raise ValueError("the projection of a vector set has the wrong size")
         projection = np.frombuffer(matrix, "<f4").reshape(dimensions, columns)
@@ -114,7 +132,7 @@ def load_header(items: Items) -> Loading[Header]:
 
 
 def load_element(items: Items, header: Header) -> Loading[tuple[bytes, bytes, bytes, int]]:
-    """Return the name, the attributes, the record and the id."""
+    """Read one element. Return its name, its attributes, its record and its id."""
     name = yield from items.string()
     attributes = (yield from items.string()) if header.has_attributes else b""
     code = yield from items.string()
@@ -122,6 +140,7 @@ def load_element(items: Items, header: Header) -> Loading[tuple[bytes, bytes, by
     # The id, the level, each layer with its number of links, its capacity and the links, and the scales
     if len(code) != header.layout.code_bytes or len(numbers) < 5 or not 0 <= numbers[0] < _MAX_ID:
         raise ValueError("an element of a vector set is damaged")
-    id_, lowest_layer = numbers[0], numbers[4:-1][: numbers[2]]
+    id_ = numbers[0]
+    lowest_layer = numbers[4:-1][: numbers[2]]
     record = code + _SCALES.pack(numbers[-1]).ljust(TAIL.size, b"\0")
     return name, attributes, header.layout.with_links(record, id_, lowest_layer), id_

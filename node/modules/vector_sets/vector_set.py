@@ -14,33 +14,53 @@ from shoal.node.modules.vector_sets import stored_form
 from shoal.node.modules.vector_sets.records import LINKS, Layout, Vector
 from shoal.plugin import Call, Database, Execute, Item, Items, Loading, ModuleValue, data_type
 
-DEFAULT_LINKS, DEFAULT_EFFORT = 16, 200
+DEFAULT_LINKS = 16
+DEFAULT_EFFORT = 200
 
 _LINK_EFFORT = 2 * LINKS
 _SCANNED_BYTES = 256 * 1024
 """Of the records in one step of a scan, so that they stay in the CPU's cache."""
-_EMPTY_BYTES, _ROW_BYTES, _ATTRIBUTES_BYTES = 2500, 200, 40
+_EMPTY_BYTES = 2500
+_ROW_BYTES = 200
+_ATTRIBUTES_BYTES = 40
+"""The estimated overhead in memory of a set, of each element, and of each element's attributes."""
 _ROWS_PER_PIECE = 2000
 
 
 @data_type("vectorset")
 class VectorSet(ModuleValue):
+    """A vector set. An element's *row* is its index in `names`, `records` and `attributes`.
+
+    `effort` is Redis's EF: how many candidates a search of the HNSW graph considers.
+    """
+
     saves_while_changing = True
     is_built_in = True
 
     def __init__(self, layout: Layout, links: int, projection: Vector | None) -> None:
-        self.layout, self.links, self.projection = layout, links, projection
+        self.layout = layout
+        self.links = links
+        """The parameter M of the graph."""
+        self.projection = projection
+        """The matrix of REDUCE, if the set was created with that."""
         self.rows: dict[bytes, int] = {}
         self.names: list[bytes] = []
         self.records: list[bytes] = []
         self.attributes: list[bytes] = []
         """JSON texts, which are empty for none."""
         self.sorted_names = SortedList()
-        self.attribute_count = self.last_id = self.text_bytes = 0
+        self.attribute_count = 0
+        """How many elements have attributes."""
+        self.last_id = 0
+        """The greatest id of a record so far. Each `put` takes a new one."""
+        self.text_bytes = 0
+        """The length of all names and attributes."""
         self.graph = self._new_graph()
 
     def _new_graph(self) -> Graph:
-        layout, records = self.layout, self.records
+        """Return an empty graph for the rows. It must not refer to the set, as that would be a cycle."""
+        layout = self.layout
+        records = self.records
         shape = layout.shape(self.links, DEFAULT_EFFORT)
         return Graph(shape, lambda row: layout.for_graph(records[row]), len(records))
 
@@ -60,13 +80,15 @@ class VectorSet(ModuleValue):
             self.graph.append()
             self.graph.link(len(self) - 1, effort)
             return True
-        old, self.records[row] = self.records[row], record
+        old = self.records[row]
+        self.records[row] = record
         if self.layout.contents(old) != self.layout.contents(record):
             self.graph.forget(row)
             self.graph.link(row, effort)
         return False
 
     def _append(self, name: bytes, record: bytes) -> None:
+        """Add a last row without attributes. The caller tells the graph."""
         self.rows[name] = len(self.names)
         self.names.append(name)
         self.records.append(record)
@@ -75,13 +97,15 @@ class VectorSet(ModuleValue):
         self.text_bytes += len(name)
 
     def set_attributes(self, row: int, text: bytes) -> None:
-        old, self.attributes[row] = self.attributes[row], text
+        old = self.attributes[row]
+        self.attributes[row] = text
         self.attribute_count += bool(text) - bool(old)
         self.text_bytes += len(text) - len(old)
 
     def remove(self, name: bytes) -> None:
-        """The last row takes the element's place."""
-        row, last = self.rows.pop(name), len(self) - 1
+        """Remove an element. The last row takes its place."""
+        row = self.rows.pop(name)
+        last = len(self) - 1
         self.set_attributes(row, b"")
         self.sorted_names.remove(name)
         self.text_bytes -= len(name)
@@ -109,13 +133,14 @@ class VectorSet(ModuleValue):
         return self.nearest_of(query, found[: 2 * count].tolist() + self.graph.unlinked().tolist(), count)
 
     def nearest_of(self, query: bytes, rows: Sequence[int], count: int) -> tuple[list[int], list[float]]:
+        """Scan these rows. Return the `count` nearest to the query and their distances, nearest first."""
         step = max(_SCANNED_BYTES // self.layout.record_bytes, 1)
         parts = [
             self.layout.distances(query, self._records_of(rows[start : start + step]))
             for start in range(0, max(len(rows), 1), step)
         ]
         distances = parts[0] if len(parts) == 1 else np.concatenate(parts)
-        if count < len(rows) // 4:
+        if count < len(rows) // 4:  # selecting a few is quicker than sorting all
             best = distances.argpartition(count)[:count]
             best = best[distances[best].argsort(kind="stable")]
         else:
@@ -128,6 +153,10 @@ class VectorSet(ModuleValue):
         return list(map(self.records.__getitem__, rows))
 
     def _rows_to_link(self, record: bytes) -> list[int]:
+        """Return the rows that a new record names as its neighbors, for the stored form.
+
+        While the graph is small or missing, only the last `MIN_ROWS` rows are scanned.
+        """
         if self.graph.linked > MIN_ROWS:
             found = self.graph.candidates(self.layout.for_graph(record), _LINK_EFFORT)
             return [] if found is None else found[:LINKS].tolist()
@@ -136,14 +165,18 @@ class VectorSet(ModuleValue):
     # --- as a value --------------------------------------------------------------------------------
 
     def _contents(self) -> stored_form.Contents:
+        """Return a snapshot of the set, which later writes do not change."""
         columns = self.names[:], self.records[:], self.attributes[:]
         return stored_form.Contents(self.layout, self.links, self.projection, *columns)
 
     def copied(self) -> Self:
+        """Return a copy that shares the immutable records. Its graph is rebuilt in the background."""
         copy = type(self)(self.layout, self.links, self.projection)
         copy.names, copy.records, copy.attributes = self._contents()[-3:]
-        copy.rows, copy.sorted_names = self.rows.copy(), self.sorted_names.copy()
-        copy.attribute_count, copy.last_id = self.attribute_count, self.last_id
+        copy.rows = self.rows.copy()
+        copy.sorted_names = self.sorted_names.copy()
+        copy.attribute_count = self.attribute_count
+        copy.last_id = self.last_id
         copy.text_bytes = self.text_bytes
         copy.graph = copy._new_graph()
         return copy
@@ -162,7 +195,8 @@ class VectorSet(ModuleValue):
     @classmethod
     def load(cls, items: Items) -> Loading[Self]:
         header = yield from stored_form.load_header(items)
-        loaded, ids = cls(header.layout, header.links, header.projection), set[int]()
+        loaded = cls(header.layout, header.links, header.projection)
+        ids = set[int]()
         for _ in range(header.size):
             name, attributes, record, id_ = yield from stored_form.load_element(items, header)
             if name in loaded.rows or id_ in ids:
@@ -190,6 +224,7 @@ class VectorSet(ModuleValue):
         self.graph.check()
 
     def stored(self, db: Database, key: bytes) -> None:
+        """Hand the graph to the database's backlog, whose timer adds the rows that it lacks."""
         self.graph.join(db.use_index(Backlog), key)
 
     def pieces(self) -> list[object]:
@@ -201,4 +236,5 @@ class VectorSet(ModuleValue):
 
 
 def extend_graphs(call: Call, execute: Execute) -> bool:
+    """The timer's step: add missing rows to incomplete graphs. Returns whether work is left."""
     return any(db.index_of(Backlog).step(call.clock_ns, db.recount) for db in call.databases_with(Backlog))

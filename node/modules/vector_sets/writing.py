@@ -28,27 +28,35 @@ _QUANTIZATIONS = {b"NOQUANT": Quantization.f32, b"Q8": Quantization.int8, b"BIN"
 
 @dataclass
 class _Options:
+    """The options of VADD that follow the element. `links` is M, and `effort` is EF."""
+
     quantization: Quantization = Quantization.int8
     links: int = DEFAULT_LINKS
     effort: int = DEFAULT_EFFORT
     attributes: bytes | None = None
     words: list[bytes] = field(default_factory=list)
-    """All but CAS, which means nothing here. Redis 8.8 crashes on an AOF that has it."""
+    """The arguments to propagate: all but CAS, which means nothing here and crashes Redis 8.8 in an AOF."""
 
 
 def add(call: Call, key: bytes, *args: bytes) -> Reply:
+    """VADD: add an element or replace its vector, and reply whether it is new.
+
+    The arguments are `[REDUCE dimension] vector element [option...]`. The first element fixes the set's
+    dimension, quantization and M.
+    """
     if not call.is_replaying:
         require_graphs()
-    reduced = bounded(args[1], INVALID_VECTOR) if args[0].upper() == b"REDUCE" else 0
-    vector, rest = parse_vector(args[2:] if reduced else args)
-    if reduced > len(vector):
+    reduced_to = bounded(args[1], INVALID_VECTOR) if args[0].upper() == b"REDUCE" else 0
+    vector, rest = parse_vector(args[2:] if reduced_to else args)
+    if reduced_to > len(vector):
         raise CommandError(INVALID_VECTOR)
     if not rest:
         raise wrong_arity("vadd")
-    name, options = rest[0], _parse_options(rest[1:])
+    name = rest[0]
+    options = _parse_options(rest[1:])
     existing = call.db.change_as(key, VectorSet)
-    vectors = _new_set(call, vector, reduced, options) if existing is None else existing
-    _check_fits(vectors, vector, reduced, options)
+    vectors = _new_set(call, vector, reduced_to, options) if existing is None else existing
+    _check_fits(vectors, vector, reduced_to, options)
     record = vectors.layout.encode(
         project(vectors.projection, vector) if vectors.projection is not None else vector
     )
@@ -61,16 +69,19 @@ def add(call: Call, key: bytes, *args: bytes) -> Reply:
     if existing is None:
         call.db.set(key, vectors)
     call.db.changed(key, "vadd")
-    if len(options.words) < len(rest) - 1:
+    if len(options.words) < len(rest) - 1:  # CAS was dropped
         call.propagate(b"VADD", key, *args[: len(args) - len(rest)], name, *options.words)
     return is_new
 
 
 def _parse_options(args: Sequence[bytes]) -> _Options:
-    options, position = _Options(), 0
+    options = _Options()
+    position = 0
     while position < len(args):
-        word, value = args[position].upper(), args[position + 1] if position + 1 < len(args) else None
-        start, position = position, position + (1 if word == b"CAS" or word in _QUANTIZATIONS else 2)
+        word = args[position].upper()
+        value = args[position + 1] if position + 1 < len(args) else None
+        start = position
+        position += 1 if word == b"CAS" or word in _QUANTIZATIONS else 2
         options.words += () if word == b"CAS" else args[start:position]
         if word in _QUANTIZATIONS:
             options.quantization = _QUANTIZATIONS[word]
@@ -86,6 +97,7 @@ def _parse_options(args: Sequence[bytes]) -> _Options:
 
 
 def _new_set(call: Call, vector: Vector, reduced: int, options: _Options) -> VectorSet:
+    """Return an empty set for vectors like this one, projected to `reduced` dimensions unless that is 0."""
     entries = reduced * len(vector)
     if entries > MAX_PROJECTION_ENTRIES and not call.is_replaying:
         raise CommandError(f"ERR the product of the two dimensions exceeds {MAX_PROJECTION_ENTRIES}")
@@ -96,6 +108,7 @@ def _new_set(call: Call, vector: Vector, reduced: int, options: _Options) -> Vec
 
 
 def _check_fits(vectors: VectorSet, vector: Vector, reduced: int, options: _Options) -> None:
+    """Refuse a VADD whose quantization, M, dimension or REDUCE differs from that of the set."""
     if vectors.layout.quantization is not options.quantization:
         raise CommandError("ERR asked quantization mismatch with existing vector set", is_conflict=True)
     if vectors.links != options.links:

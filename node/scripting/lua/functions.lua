@@ -20,7 +20,9 @@ for name, value in pairs(redis) do
     end
 end
 function_contents.redis = tables.readonly(api)
-function_contents.server = function_contents.redis
+if not host.is_redis then
+    function_contents.server = function_contents.redis
+end
 setmetatable(function_contents, { __index = nonexistent })
 
 local registered

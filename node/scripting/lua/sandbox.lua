@@ -88,6 +88,9 @@ local libraries = {
     struct = files.struct(tools),
     table = files.table(pick, tables),
 }
+if host.lacks_os then
+    libraries.os = nil
+end
 for name, library in next, libraries do
     shared[name] = tables.readonly(library)
 end
@@ -108,6 +111,11 @@ end
 
 local running = files.running(shared, errors, replies, watch.begin, watch.run, native)
 local load_library = files.functions(host, errors, tables, compiling, shared, redis, watch.begin, nonexistent)
+
+-- Only now, because a stored function library must load whichever server the node emulates.
+if host.is_redis_6 then
+    redis.REDIS_VERSION, redis.REDIS_VERSION_NUM, redis.acl_check_cmd = nil, nil, nil
+end
 
 -- Returns a runnable script, or nil and an error text.
 local function compile(source, name)

@@ -60,7 +60,7 @@ def dataclass(
             body.pop(name, None)
         namespace = {name: value for name, value in body.items() if name not in fields}
         namespace.update({name: _Deferred(body, options) for name in deferred}, __slots__=fields)
-        has_simple_fields = all(_is_simple_default(body.get(name)) for name in fields)
+        has_simple_fields = all(_is_simple_default(body[name]) for name in fields if name in body)
         if has_simple_fields and not kw_only and cls.__bases__ == (object,):
             namespace["__match_args__"] = fields
             namespace["__init__"] = _DeferredConstructor(body, options)
@@ -74,8 +74,17 @@ def dataclass(
 
 
 def _is_simple_default(value: object) -> bool:
-    """Whether a field's default is an immutable value, rather than the result of `field`."""
-    return isinstance(value, Hashable) and not isinstance(value, dataclasses.Field)
+    """Whether a field's default is an immutable value, or a factory for an ordinary parameter."""
+    if not isinstance(value, dataclasses.Field):
+        return isinstance(value, Hashable)
+    return value.default_factory is not dataclasses.MISSING and value.init and value.kw_only is not True
+
+
+class _FromFactory:
+    """The default of a parameter whose field has a factory."""
+
+    def __repr__(self) -> str:
+        return "<factory>"
 
 
 class _Deferred:
@@ -124,10 +133,15 @@ class _DeferredConstructor(_Deferred):
         parameters = ["self"]
         statements = []
         for name in fields:
-            scope[f"_default_{name}"] = self._body.get(name)
+            default, value = self._body.get(name), name
+            if isinstance(default, dataclasses.Field):
+                scope[f"_factory_{name}"] = default.default_factory
+                default = _FromFactory()
+                value = f"_factory_{name}() if {name} is _default_{name} else {name}"
+            scope[f"_default_{name}"] = default
             scope[f"_set_{name}"] = vars(cls)[name].__set__
             parameters.append(f"{name}=_default_{name}" if name in self._body else name)
-            statements.append(f"_set_{name}(self, {name})" if is_frozen else f"self.{name} = {name}")
+            statements.append(f"_set_{name}(self, {value})" if is_frozen else f"self.{name} = {value}")
         if "__post_init__" in self._body:
             statements.append("self.__post_init__()")
         exec(f"def __init__({', '.join(parameters)}): {'; '.join(statements) or 'pass'}", scope)

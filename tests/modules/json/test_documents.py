@@ -245,10 +245,22 @@ def test_what_the_oracle_cannot_judge(before, command, after):
 
 
 def test_a_plain_path_means_what_it_means_with_a_space_after_it(seed=0):
-    rng, pieces = (
-        Random(seed),
-        (".", ".a", ".0", "$", "-", "[0]", "[12]", "[01]", "[-1]", f"[{'9' * 20}]", "]"),
+    rng = Random(seed)
+    names = (
+        ".",
+        ".a",
+        ".0",
+        "$",
+        "-",
+        "['a.b']",
+        '["[0] x"]',
+        "['\"']",
+        '["\\\\"]',
+        "['']",
+        "['é']",
+        "['a\"]",
     )
+    pieces = (*names, "[0]", "[12]", "[01]", "[-1]", "[-0]", f"[{'9' * 20}]", "]")
     for _ in range(2000):
         text = "".join(["$.a", *rng.choices(pieces, k=rng.randrange(4))]).encode()
         plain, spaced = path_of(text), path_of(text + b" ")
@@ -257,6 +269,7 @@ def test_a_plain_path_means_what_it_means_with_a_space_after_it(seed=0):
             spaced.is_static,
             not spaced.error,
         )
+        assert list(map(vars, plain.selectors)) == list(map(vars, spaced.selectors))
 
 
 def test_a_pattern_takes_linear_time():

@@ -48,6 +48,8 @@ class Coded:
 
 
 class Batch:
+    """Some rows, stored as a column for each name."""
+
     __slots__ = ("columns", "count", "ranks", "work")
 
     def __init__(self, ranks: Ids, columns: dict[bytes, Column]) -> None:
@@ -62,6 +64,7 @@ class Batch:
         return self.count
 
     def taken(self, positions: Ids) -> Batch:
+        """Return the rows at these positions, in that order."""
         return Batch(self.ranks[positions], row_loops.taken(self.columns, positions))
 
     def sliced(self, start: int, stop: int) -> Batch:
@@ -93,14 +96,14 @@ def has_nan(numbers: Numbers) -> bool:
 
 
 def as_column(numbers: Numbers) -> Column:
-    """Turn results into a column. None of them is null."""
+    """Turn computed numbers into a column. If one is NaN, that is a list: in an array, it would be null."""
     if not has_nan(numbers):
         return numbers
     return [number if number == number else math.nan for number in numbers.tolist()]
 
 
 def numbers_of(column: Column) -> tuple[Numbers, Mask]:
-    """Return the values as numbers, and which of them are."""
+    """Return the values as numbers, and for each whether it is one."""
     if isinstance(column, np.ndarray):
         return column, ~np.isnan(column)
     numbers = list(map(as_number, values_of(column)))
@@ -108,7 +111,7 @@ def numbers_of(column: Column) -> tuple[Numbers, Mask]:
 
 
 def joined(batches: Sequence[Batch]) -> Batch:
-    """They must have the same names."""
+    """Concatenate batches, which must have the same names."""
     if len(batches) == 1:
         return batches[0]
     columns: dict[bytes, Column] = {}
@@ -120,5 +123,6 @@ def joined(batches: Sequence[Batch]) -> Batch:
 
 
 def rows_per_batch(columns: int) -> int:
+    """Return how many rows a batch with this many columns should have, so that its size stays bounded."""
     rows = MAX_ROWS if columns < 4 else 4 * MAX_ROWS // (columns + 1)
     return max(rows, 4)

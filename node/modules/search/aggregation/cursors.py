@@ -18,6 +18,8 @@ NO_MEMORY = "Aggregations and cursors need more memory than search-max-aggregate
 
 
 class SharedMemory:
+    """The bytes that all aggregations and cursors of a node hold, and their limit."""
+
     size = 0
     limit = 0
     """0 means none."""
@@ -28,7 +30,7 @@ class SharedMemory:
 
 
 class QueryBudget(Budget):
-    """Its bytes count for the memory of all aggregations."""
+    """The budget of one aggregation. The bytes that it holds also count toward the shared limit."""
 
     __slots__ = ("shared",)
 
@@ -49,7 +51,7 @@ class QueryBudget(Budget):
 
 @dataclass
 class Cursor:
-    """Dropping it ends its query, which then releases its memory."""
+    """A query that waits for FT.CURSOR. Dropping this object ends the query, which releases its memory."""
 
     index: bytes
     read: Callable[[Call, int, int], Steps]
@@ -68,6 +70,7 @@ class Cursors:
         return sum(cursor.index == index for cursor in self.by_id.values())
 
     def check_room(self, index: bytes, count: int, memory: SharedMemory) -> None:
+        """Raise an error unless an index may have `count` more cursors, and some memory is left."""
         if self.count_of(index) + count > MAX_CURSORS:
             raise CommandError("Too many cursors allocated for index")
         if memory.is_used_up:

@@ -54,6 +54,8 @@ class Expression(NamedTuple):
 
 
 class _Term(NamedTuple):
+    """A compiled part of an expression: its function of a row, and if possible that of whole columns."""
+
     evaluate: Evaluate
     of_columns: OfColumns | None = None
     field: bytes | None = None
@@ -61,10 +63,17 @@ class _Term(NamedTuple):
 
 
 def _arithmetic(compute: Callable[[float, float], float]) -> Operator:
+    """Return an operator that converts its operands to numbers.
+
+    It gives null for null, infinity for an overflow, and NaN for an undefined result.
+    """
+
     def run(left: Value, right: Value) -> Value:
+        """Apply the operator to two values. Raises an error for a string that is not a number."""
         if left is None or right is None:
             return None
-        first, second = as_number(left), as_number(right)
+        first = as_number(left)
+        second = as_number(right)
         if first is None or second is None:
             raise CommandError("Could not convert value to a number")
         try:
@@ -78,12 +87,14 @@ def _arithmetic(compute: Callable[[float, float], float]) -> Operator:
 
 
 def _ordering(compare: Callable[[Any, Any], bool]) -> Operator:
+    """Return an operator that compares two values as 1.0 or 0.0. With null, it is always 0.0."""
     return lambda left, right: float(
         left is not None and right is not None and compare(*comparable(left, right))
     )
 
 
 def _equals(left: Value, right: Value) -> float:
+    """Return 1.0 if two values are equal. A string and a number are compared as numbers."""
     if type(left) is type(right) or left is None or right is None or are_alike(left, right):
         return float(left == right)
     if isinstance(left, list) or isinstance(right, list):
@@ -109,13 +120,16 @@ _OPERATORS: dict[bytes, tuple[int, Operator | None, np.ufunc | None]] = {
 }
 """How tightly each binds, and what it computes for two values and for two columns."""
 _DOUBLE = np.dtype(np.float64)
-_NOT, _SIGN = 3, 8
+# How tightly `!` and a sign bind, on the scale of `_OPERATORS`.
+_NOT = 3
+_SIGN = 8
 _NEGATE = _arithmetic(operator.mul)
 _SHORT = 256
 """The number of tokens already accounts for the work on shorter strings."""
 
 
 def parse_expression(text: bytes) -> Expression:
+    """Compile an expression. Short ones are cached."""
     return (_usual_expression if len(text) <= _SHORT else _parsed)(text)
 
 
@@ -131,6 +145,8 @@ _usual_expression = lru_cache(256)(_parsed)
 
 
 class _Parser:
+    """Compiles an expression by precedence climbing. `names` collects the fields that it reads."""
+
     def __init__(self, text: bytes) -> None:
         self._tokens: list[tuple[bytes, int]] = []
         for match in _TOKEN.finditer(text):
@@ -139,6 +155,7 @@ class _Parser:
                 raise CommandError(f"The expression has more than {MAX_TOKENS} tokens")
         self.token_count = len(self._tokens) + len(text) // _SHORT  # a long constant is work too
         self._tokens = [(b"", len(text)), *reversed(self._tokens)]
+        """Each token with its offset. The next one is last, and an empty one marks the end."""
         self._depth = 0
         self.names: dict[bytes, None] = {}
 
@@ -158,11 +175,12 @@ class _Parser:
             raise self._error()
 
     def expression(self, level: int) -> _Term:
-        """Parse operands with the operators that bind at least so tightly."""
+        """Parse operands and the operators between them that bind at least as tightly as `level`."""
         self._depth += 1
         if self._depth > MAX_DEPTH:
             raise CommandError(f"The expression is nested deeper than {MAX_DEPTH} levels")
-        first, rest = self._operand(), []
+        first = self._operand()
+        rest = []
         while self._token in _OPERATORS and _OPERATORS[self._token][0] >= level:
             symbol = self._tokens.pop()[0]
             rest.append((symbol, self.expression(_OPERATORS[symbol][0] + 1)))
@@ -170,6 +188,7 @@ class _Parser:
         return _Term(_chain(first, rest), _chain_of_columns(first, rest)) if rest else first
 
     def _operand(self) -> _Term:
+        """Parse a parenthesis, a negation, a signed operand, a field, a constant or a function call."""
         token = self._token
         if self._skip(b"("):
             inner = self.expression(1)
@@ -180,7 +199,8 @@ class _Parser:
             of_columns = _mapped(np.logical_not, negated)
             return _Term(lambda row, budget: float(not negated.evaluate(row, budget)), of_columns)
         if self._skip(b"-") or self._skip(b"+"):
-            signed, sign = self.expression(_SIGN), -1.0 if token == b"-" else 1.0
+            signed = self.expression(_SIGN)
+            sign = -1.0 if token == b"-" else 1.0
             of_columns = _mapped(np.negative if sign < 0 else np.positive, signed)
             return _Term(lambda row, budget: _NEGATE(signed.evaluate(row, budget), sign), of_columns)
         if len(token) > 1 and token.startswith(b"@"):
@@ -201,6 +221,7 @@ class _Parser:
         raise self._error()
 
     def _call(self) -> _Term:
+        """Parse `name(arguments)`, and check that the function exists and takes that many."""
         name = self._tokens.pop()[0]
         function = FUNCTIONS.get(name.lower())
         if function is None:
@@ -222,12 +243,15 @@ class _Parser:
 
 
 def _is_large(value: Any) -> bool:
+    """Return whether a value is large enough to be charged to the budget."""
     if type(value) is Array:
         return value.size > _SHORT
     return len(value) > _SHORT if isinstance(value, bytes) else isinstance(value, list)
 
 
 def _field(name: bytes) -> Evaluate:
+    """Return a function that reads a field of a row, and charges the budget for a large value."""
+
     def evaluate(row: Row, budget: Budget) -> Value:
         value: Value = row.get(name)
         if type(value) is not float and _is_large(value):
@@ -238,8 +262,14 @@ def _field(name: bytes) -> Evaluate:
 
 
 def _called(run: Callable[..., Value], arguments: list[Evaluate]) -> Evaluate:
+    """Return a function that evaluates the arguments and passes them to `run`.
+
+    The budget holds the size of large arguments while the others are evaluated.
+    """
+
     def evaluate(row: Row, budget: Budget) -> Value:
-        values, held = [], 0
+        values = []
+        held = 0
         for argument in arguments:
             values.append(value := argument(row, budget))
             if _is_large(value):
@@ -254,7 +284,10 @@ def _called(run: Callable[..., Value], arguments: list[Evaluate]) -> Evaluate:
 
 
 def _chain(first: _Term, rest: list[tuple[bytes, _Term]]) -> Evaluate:
-    """Apply operators from left to right. A loop keeps a long chain off the stack."""
+    """Return a function that applies binary operators from left to right. `&&` and `||` short-circuit.
+
+    A loop keeps a long chain off the stack.
+    """
     links = [(symbol, _OPERATORS[symbol][1], term.evaluate) for symbol, term in rest]
     start = first.evaluate
 
@@ -273,6 +306,7 @@ def _chain(first: _Term, rest: list[tuple[bytes, _Term]]) -> Evaluate:
 
 
 def _chain_of_columns(first: _Term, rest: list[tuple[bytes, _Term]]) -> OfColumns | None:
+    """Like `_chain`, for whole columns. Returns None unless each operator and operand has such a form."""
     links: list[Any] = [(_OPERATORS[symbol][2], term.of_columns) for symbol, term in rest]
     if (start := first.of_columns) is None or any(None in link for link in links):
         return None
@@ -292,5 +326,6 @@ def _constant_column(number: float) -> OfColumns:
 
 
 def _mapped(compute: Callable[[Any], Any], term: _Term) -> OfColumns | None:
+    """Return a function that applies `compute` to a term's column, or None if the term has no such form."""
     inner = term.of_columns
     return inner and (lambda columns: np.asarray(compute(inner(columns)), np.float64))

@@ -32,6 +32,8 @@ _PADDED = re.compile(rb"%[-_0^#]*\d")
 
 
 class Function(NamedTuple):
+    """A function of expressions. `run` takes values, and `of_column`, if there is one, a numpy array."""
+
     run: Callable[..., Value]
     fewest: int = 1
     most: int = 1
@@ -44,6 +46,8 @@ class Function(NamedTuple):
 
 
 def _of_number(compute: Callable[[Any], Any]) -> Function:
+    """Make a function of one number, which also works on columns. Any other argument gives NaN."""
+
     def run(value: Value) -> Value:
         number = as_number(value)
         if number is None:
@@ -55,7 +59,7 @@ def _of_number(compute: Callable[[Any], Any]) -> Function:
 
 
 def _moment(value: Value, earliest: int = 0) -> Any:
-    """Return a `datetime` in UTC, or None."""
+    """Return the UTC `datetime` of a Unix time, or None unless it is from `earliest` to the year 9999."""
     seconds = as_number(value)
     if seconds is None or not earliest <= seconds <= _LAST_SECOND:
         return None
@@ -63,6 +67,8 @@ def _moment(value: Value, earliest: int = 0) -> Any:
 
 
 def _of_time(compute: Callable[[Any, int], int]) -> Function:
+    """Make a function of a Unix time. `compute` gets it as a `datetime` and in seconds."""
+
     def run(value: Value) -> Value:
         moment = _moment(value)
         return None if moment is None else float(compute(moment, int(as_number(value) or 0)))
@@ -71,6 +77,7 @@ def _of_time(compute: Callable[[Any, int], int]) -> Function:
 
 
 def _refuse_number(value: Value, position: int, function: str) -> None:
+    """Raise Redis's error if an argument that must be a string is a number."""
     if isinstance(value, float):
         raise CommandError(
             f"Invalid type (1) for argument {position} in function '{function}'. "
@@ -85,6 +92,10 @@ def _parse_time(text: Value, layout: Value) -> Value:
 
 
 def _format_time(value: Value, layout: Value = b"%FT%TZ") -> Value:
+    """Run `timefmt`: format a Unix time with `strftime`.
+
+    It gives null for a wrong time, and for a layout that is too long or sets a field's width.
+    """
     _refuse_number(layout, 1, "timefmt")
     moment = _moment(value, _FIRST_SECOND)  # as in Redis, only this function goes back beyond 1970
     if (
@@ -99,6 +110,7 @@ def _format_time(value: Value, layout: Value = b"%FT%TZ") -> Value:
 
 
 def _matched_terms(terms: Value, most: Value = None) -> Value:
+    """Return the first `most` of a row's matched terms, and never more than `MAX_MATCHED_TERMS`."""
     if not isinstance(terms, list):
         return None
     wanted = as_number(most) or 0
@@ -113,7 +125,7 @@ def _upper(text: Value) -> Value:
 
 
 def _substring(text: Value, start: Value, length: Value) -> Value:
-    """A negative length leaves out that many bytes at the end."""
+    """Return `length` bytes from `start` on. A negative length leaves out that many bytes at the end."""
     if not (isinstance(text, bytes) and isinstance(start, float) and isinstance(length, float)):
         return None
     if not math.isfinite(start + length):
@@ -122,9 +134,12 @@ def _substring(text: Value, start: Value, length: Value) -> Value:
 
 
 def _format(layout: Value, *values: Value) -> Value:
-    remaining, size = iter(values), len(as_text(layout))
+    """Replace each `%s` in the layout by the next value, and each `%%` by a percent sign."""
+    remaining = iter(values)
+    size = len(as_text(layout))
 
     def replacement(match: re.Match[bytes]) -> bytes:
+        """Return the text for one placeholder, and keep the result within `MAX_FORMATTED_BYTES`."""
         nonlocal size
         if match[1] == b"%":
             return b"%"
@@ -142,9 +157,11 @@ def _format(layout: Value, *values: Value) -> Value:
 
 
 def _split(text: Value, separators: Value = b",", stripped: Value = b" ") -> Value:
+    """Split a text at each byte of `separators`, strip the bytes of `stripped`, and drop empty pieces."""
     if not (isinstance(text, bytes) and isinstance(separators, bytes) and isinstance(stripped, bytes)):
         return None
-    pieces, first = [text], separators[:1]
+    pieces = [text]
+    first = separators[:1]
     if first:
         pieces = text.translate(bytes.maketrans(separators, first * len(separators))).split(first, MAX_PIECES)
     if len(pieces) > MAX_PIECES:
@@ -156,6 +173,8 @@ def _split(text: Value, separators: Value = b",", stripped: Value = b" ") -> Val
 
 
 def _of_texts(compute: Callable[..., int], count: int) -> Function:
+    """Make a function of `count` strings that returns a number. Any other argument gives null."""
+
     def run(*texts: Value) -> Value:
         return float(compute(*texts)) if all(isinstance(text, bytes) for text in texts) else None
 
@@ -170,7 +189,10 @@ def _to_number(value: Value) -> Value:
 
 
 def _distance(*values: Value) -> Value:
-    """Each of the two points is a string, or two numbers."""
+    """Return the meters between two points, rounded to centimeters, or NaN if one is invalid.
+
+    Each of the points is a string, or two numbers.
+    """
     points: list[Point | None] = []
     remaining = iter(values)
     for value in remaining:

@@ -46,16 +46,19 @@ class Subtotals:
 
 
 class Group:
+    """The stage GROUPBY, with its reducers. `names` are the properties whose values form a group's key."""
+
     def __init__(self, names: list[bytes], reducers: dict[bytes, Reducer]) -> None:
         self.names = names
         self.reducers = reducers
         self._numbers: dict[Any, int] = defaultdict(count().__next__)
+        """The number of each group, by its key. Looking up a new key assigns the next number."""
         self._full_tables: list[dict[Any, int]] = []
-        """The earlier `_numbers`."""
+        """The earlier `_numbers`, which have reached `MAX_TABLE_SIZE`."""
         self._keys: list[Any] = []
         """By number. A key is one value, or a tuple unless there is exactly one name."""
         self._ranks: Ids = NO_IDS
-        """The lowest in each group. The groups leave in this order."""
+        """By number: the lowest rank among the group's rows. The groups leave in this order."""
         self._has_arrays = False
         self.count = 0
 
@@ -73,6 +76,11 @@ class Group:
         return any(reducer.needs_order for reducer in self.reducers.values())
 
     def run(self, rows: Stream, budget: Budget, *, gives_subtotals: bool = False) -> Stream:
+        """Consume all rows and subtotals, and then yield a row for each group, in the order of their ranks.
+
+        With `gives_subtotals`, a row has the states of the reducers instead of their results, for another
+        node to merge.
+        """
         for item in rows:
             if type(item) is Batch:
                 yield from self._add(item, budget)
@@ -80,6 +88,7 @@ class Group:
                 yield from self._merge(item.batch, budget)
             else:
                 yield item
+        # Freeing the tables takes time too, so it happens with pauses.
         for table in (self._numbers, *self._full_tables):
             budget.spend(len(table) // ROWS_PER_UNIT)
             table.clear()
@@ -103,6 +112,7 @@ class Group:
             yield None
 
     def _add(self, rows: Batch, budget: Budget) -> Stream:
+        """Assign rows to their groups, and feed them to each reducer, with pauses."""
         size = rows_per_batch(len(self.names) + len(self.reducers) // 8 + 8 * len(self._full_tables))
         for start in range(0, rows.count, size):
             for batch, groups in self._numbered(rows.sliced(start, start + size), budget):
@@ -112,6 +122,7 @@ class Group:
                 yield None
 
     def _merge(self, batch: Batch, budget: Budget) -> Stream:
+        """Merge the subtotals of a shard into the states of the reducers."""
         groups = self._groups_of(
             batch, [list(map(hashable, values_of(batch.columns[n]))) for n in self.names], budget
         )
@@ -146,6 +157,7 @@ class Group:
             yield piece, self._groups_of(piece, [list(map(hashable, each)) for each in keys], budget)
 
     def _groups_of(self, batch: Batch, columns: list[list[Any]], budget: Budget) -> Ids:
+        """Return the number of each row's group, creating new ones. `columns` has the values of the keys."""
         number_of = self._number_of if self._full_tables else self._numbers.__getitem__
         if columns:
             keys = columns[0] if len(columns) == 1 else zip(*columns, strict=True)
@@ -156,6 +168,7 @@ class Group:
         return self._noted(batch, groups, budget)
 
     def _groups_of_codes(self, batch: Batch, coded: Coded, budget: Budget) -> Ids:
+        """Like `_groups_of`, for one dictionary-encoded column. It looks up each distinct string once."""
         present = np.bincount(coded.codes).nonzero()[0]  # a filter may have dropped all rows of a string
         by_code = np.empty(len(coded.texts), np.int64)
         by_code[present] = [self._number_of(coded.texts[code]) for code in present.tolist()]
@@ -163,12 +176,17 @@ class Group:
         return self._noted(batch, by_code[coded.codes], budget)
 
     def _number_of(self, key: Any) -> int:
+        """Return the number of a key's group from any of the tables, or assign the next one."""
         for table in self._full_tables:
             if key in table:
                 return table[key]
         return self._numbers[key]
 
     def _noted(self, batch: Batch, groups: Ids, budget: Budget) -> Ids:
+        """Register the groups that the lookups have created, and lower each group's rank to that of its rows.
+
+        Returns `groups` unchanged.
+        """
         if added := len(self._numbers) + sum(map(len, self._full_tables)) - self.count:
             self._add_groups(list(islice(reversed(self._numbers), added))[::-1], budget)
         if len(self._numbers) >= MAX_TABLE_SIZE:
@@ -182,9 +200,11 @@ class Group:
         return groups
 
     def _add_groups(self, keys: list[Any], budget: Budget) -> None:
+        """Record the keys of new groups, charge their memory, and let the reducers make room for them."""
         values = keys if len(self.names) == 1 else [value for key in keys for value in key]
         if tuple in map(type, values):
-            self._has_arrays, values = True, list(map(_listed, values))
+            self._has_arrays = True
+            values = list(map(_listed, values))
         size = column_size(values)
         budget.hold(size + _GROUP_BYTES * len(keys))
         budget.spend(len(keys), size)
@@ -197,6 +217,7 @@ class Group:
                 reducer.grow(capacity, budget)
 
     def _key_columns(self, groups: Ids) -> dict[bytes, Column]:
+        """Return the values of these groups' keys, as a column for each name."""
         keys = picked(self._keys, groups.tolist())
         columns = [keys] if len(self.names) == 1 else list(map(list, zip(*keys, strict=True)))
         if self._has_arrays:
@@ -205,6 +226,7 @@ class Group:
 
 
 def _state_names(number: int, reducer: Folding) -> list[bytes]:
+    """Return the names of the hidden columns in which a reducer's states travel to another node."""
     return [b"\0%d.%d" % (number, state) for state in range(len(reducer.blanks))]
 
 
@@ -217,10 +239,14 @@ def _choices(values: tuple[Value, ...]) -> Iterator[tuple[Value, ...]]:
 
 
 def _in_order(ranks: Ids, budget: Budget) -> Generator[None, None, Ids]:
-    """A stable argsort. It takes many ranks in ranges, whose bounds come from a sample."""
+    """Return the positions of the ranks in ascending order, as a stable argsort does, but with pauses.
+
+    Many ranks are sorted range by range. The bounds of the ranges come from a sample.
+    """
     if len(ranks) <= 4 * MAX_ROWS:
         return ranks.argsort(kind="stable")
-    bounds, parts = np.sort(ranks[:: MAX_ROWS // 4])[16::16].tolist(), []
+    bounds = np.sort(ranks[:: MAX_ROWS // 4])[16::16].tolist()
+    parts = []
     for low, high in pairwise([ranks.min(), *bounds, _LAST_RANK]):
         positions = ((low <= ranks) & (ranks < high)).nonzero()[0]
         parts.append(positions[ranks[positions].argsort(kind="stable")])
@@ -230,4 +256,5 @@ def _in_order(ranks: Ids, budget: Budget) -> Generator[None, None, Ids]:
 
 
 def _listed(value: Any) -> Any:
+    """Turn the tuples in a key back into lists. The reverse of `hashable`."""
     return list(map(_listed, value)) if isinstance(value, tuple) else value

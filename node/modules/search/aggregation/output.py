@@ -18,13 +18,17 @@ class Output:
     """A sequence of encoded replies. The budget holds their size."""
 
     def __init__(self, protocol: int, budget: Budget, convert: Callable[[Any], Reply] | None = None) -> None:
-        """`convert` makes a reply of each value that is not an array or a map."""
-        self.protocol, self._budget, self._convert = protocol, budget, convert
+        """Start an empty sequence. `convert` makes a reply of each value that is not an array or a map."""
+        self.protocol = protocol
+        self._budget = budget
+        self._convert = convert
         self._parts: list[bytes] = []
         self._short = bytearray()
+        """The latest data, until it is long enough for a part."""
         self.size = 0
 
     def add(self, data: bytes) -> None:
+        """Append encoded data. Short pieces are joined, and a long one becomes a part without a copy."""
         self.size += len(data)
         self._budget.hold(len(data))
         if len(data) >= PART_BYTES:
@@ -41,13 +45,14 @@ class Output:
             self._short.clear()
 
     def take(self, head: bytes = b"") -> Encodable:
-        """Return all that has been added, and forget it."""
+        """Return all that has been added, after `head`, and forget it."""
         if not self._parts:  # a reply of one part takes the quickest way to the client
             whole = head + self._short
             self._short.clear()
             return Encodable.of_parts([whole])
         self._end_part()
-        parts, self._parts = self._parts, []
+        parts = self._parts
+        self._parts = []
         return Encodable.of_parts([head, *parts] if head else parts)
 
     def take_array(self, count: int) -> Encodable:
@@ -70,6 +75,7 @@ class Output:
                 yield
 
     def _write_items(self, items: Sequence[Any]) -> Iterator[None]:
+        """Add the items of an array or map. A short run of strings is encoded in one call."""
         for start in range(0, len(items), _ITEMS_AT_ONCE):
             some = items[start : start + _ITEMS_AT_ONCE]
             if are_texts_or_null(some) and sum(map(len, filter(None, some))) <= MAX_BYTES_AT_ONCE:

@@ -45,7 +45,11 @@ def _evaluated(expression: Expression, batch: Batch, budget: Budget) -> Iterator
 
 
 def _of_columns(expression: Expression, batch: Batch, budget: Budget) -> Column | None:
-    """Return None where the rules for null, strings or a division by zero may apply."""
+    """Evaluate an expression for a whole batch with numpy.
+
+    Returns None if it must be evaluated row by row, where the rules for null, strings or a division by zero
+    may apply.
+    """
     if expression.of_columns is None:
         return None
     for name in expression.names:
@@ -65,8 +69,13 @@ def _strictly(compute: OfColumns, columns: dict[bytes, Column]) -> Any:
 
 
 def _row_by_row(expression: Expression, batch: Batch, budget: Budget) -> Iterator[tuple[Batch, Column]]:
-    evaluate, names, units = expression.evaluate, expression.names, expression.token_count + 2
-    names = tuple(name for name in names if name in batch.columns)  # a group has no matched terms
+    """Evaluate an expression for each row, and yield pieces of the batch with their results.
+
+    A piece ends when the budget calls for a pause, or when its results have become large.
+    """
+    evaluate = expression.evaluate
+    units = expression.token_count + 2
+    names = tuple(name for name in expression.names if name in batch.columns)  # a group has no matched terms
     rows = zip(*(values_of(batch.columns[name]) for name in names), batch.ranks.tolist(), strict=True)
     results: list[Value] = []
     start = size = 0
@@ -79,15 +88,20 @@ def _row_by_row(expression: Expression, batch: Batch, budget: Budget) -> Iterato
             budget.hold(size)
             yield batch.sliced(start, stop), results
             budget.release(size)
-            start, size, results = stop, 0, []
+            start = stop
+            size = 0
+            results = []
 
 
 @dataclass
 class Apply:
+    """The stage APPLY: adds a column with the result of an expression."""
+
     expression: Expression
     name: bytes
 
     def run(self, rows: Stream, budget: Budget) -> Stream:
+        """Yield the rows with the new column. Items that are not batches are passed on."""
         for batch in rows:
             if type(batch) is not Batch:
                 yield batch
@@ -99,11 +113,14 @@ class Apply:
 
 @dataclass
 class Filter:
+    """The stage FILTER: keeps the rows for which an expression is true, and counts both kinds."""
+
     expression: Expression
     passed: int = 0
     dropped: int = 0
 
     def run(self, rows: Stream, budget: Budget) -> Stream:
+        """Yield the rows that pass. Items that are not batches are passed on."""
         for batch in rows:
             if type(batch) is not Batch:
                 yield batch
@@ -121,11 +138,15 @@ class Filter:
 
 @dataclass
 class Reveal:
-    """A LOAD of what earlier stages took from the index. The value of the document came along unseen."""
+    """The stage for a LOAD of fields that earlier stages took from the index.
+
+    The document's own value came along in a hidden column, which now takes the place of the index's.
+    """
 
     names: list[bytes] = field(default_factory=list)
 
     def run(self, rows: Stream, budget: Budget) -> Stream:
+        """Rename the hidden columns of each batch. Items that are not batches are passed on."""
         for batch in rows:
             if type(batch) is Batch:
                 columns = dict(batch.columns)
@@ -157,11 +178,16 @@ def run_stages(stages: Sequence[Stage], rows: Stream, budget: Budget) -> Stream:
 
 
 def total_after(stages: Sequence[Stage], matches: int) -> int:
-    """Return the count that a reply begins with. LIMIT does not lower it."""
-    total, is_limited = matches, False
+    """Return the count that a reply begins with: the matches or groups, less what FILTER has dropped.
+
+    LIMIT does not lower it, unless a later FILTER drops rows. Then it is the number that passed.
+    """
+    total = matches
+    is_limited = False
     for stage in stages:
         if isinstance(stage, Group):
-            total, is_limited = stage.count, False
+            total = stage.count
+            is_limited = False
         elif isinstance(stage, Arrange):
             is_limited = True
         elif isinstance(stage, Filter) and stage.dropped:

@@ -39,6 +39,8 @@ _NO_NUMBERS: Numbers = np.empty(0)
 
 
 class Reducer:
+    """Computes one value for each group from the column `name`. Groups are identified by their numbers."""
+
     needs_order: ClassVar[bool] = False
     """Whether the order of the rows shows in the result."""
 
@@ -54,9 +56,11 @@ class Reducer:
         raise NotImplementedError
 
     def add(self, groups: Ids, batch: Batch, budget: Budget) -> None:
+        """Take a batch of rows. `groups` has the number of each row's group."""
         raise NotImplementedError
 
     def results(self, groups: Ids, budget: Budget) -> Results:
+        """Return the result for each of these groups. This generator yields where the query may pause."""
         raise NotImplementedError
 
 
@@ -64,7 +68,10 @@ class Reducer:
 
 
 class Folding(Reducer):
-    """A row is a group of one, so adding rows and merging the states of shards are the same operation."""
+    """A reducer whose state is a few numbers, which `fold` combines. By itself, it is SUM.
+
+    A row is a group of one, so adding rows and merging the states of shards are the same operation.
+    """
 
     blanks: ClassVar[tuple[float, ...]] = (0.0,)
     """The state of a group without rows."""
@@ -80,6 +87,7 @@ class Folding(Reducer):
             self._states[position] = grown(self._states[position], capacity, blank)
 
     def add(self, groups: Ids, batch: Batch, budget: Budget) -> None:
+        """Fold each row's number into its group. Rows without a number are skipped."""
         column = batch.columns[self.name]
         if not isinstance(column, np.ndarray):
             budget.spend(len(column))
@@ -88,13 +96,16 @@ class Folding(Reducer):
             return
         numbers, is_number = numbers_of(column)
         if np.count_nonzero(is_number) < len(numbers):
-            groups, numbers = groups[is_number], numbers[is_number]
+            groups = groups[is_number]
+            numbers = numbers[is_number]
         self.merge(groups, self._of_rows(numbers), budget)
 
     def _of_rows(self, numbers: Numbers) -> Sequence[Any]:
+        """Return the states of groups that have just one of these numbers each."""
         return (numbers,)
 
     def merge(self, groups: Ids, states: Sequence[Any], budget: Budget) -> None:
+        """Fold states into those of `groups`. Each component has an array, or one float for all of them."""
         budget.spend(CALL_UNITS + len(groups) // ROWS_PER_UNIT)
         if self.fold is np.add and len(groups) <= FEW:
             for position, more in enumerate(states):
@@ -121,14 +132,18 @@ class Count(Folding):
 
 
 class Minimum(Folding):
-    blanks, fold = (math.inf,), np.minimum
+    blanks = (math.inf,)
+    fold = np.minimum
 
 
 class Maximum(Folding):
-    blanks, fold = (-math.inf,), np.maximum
+    blanks = (-math.inf,)
+    fold = np.maximum
 
 
 class Average(Folding):
+    """AVG. The state is the sum and the count."""
+
     blanks = (0.0, 0.0)
 
     def _of_rows(self, numbers: Numbers) -> Sequence[Any]:
@@ -140,9 +155,10 @@ class Average(Folding):
 
 
 class Deviation(Folding):
-    """It sums the distances from a pivot and their squares. The squares of the numbers would lose digits.
+    """STDDEV, the sample standard deviation.
 
-    The state is the count, these two sums, and the pivot, which is one of the group's numbers.
+    It sums the distances from a pivot, and their squares. The squares of the numbers themselves would lose
+    digits. The state is the count, these two sums, and the pivot, which is one of the group's numbers.
     """
 
     blanks = (0.0, 0.0, 0.0, 0.0)
@@ -151,6 +167,7 @@ class Deviation(Folding):
         return np.ones(len(numbers)), 0.0, 0.0, numbers
 
     def merge(self, groups: Ids, states: Sequence[Any], budget: Budget) -> None:
+        """Shift the incoming sums to each group's pivot, and add them. A new group adopts their pivot."""
         counts, sums, squares, pivots = states
         is_new = self._states[0][groups] == 0
         self._states[3][groups[is_new]] = pivots[is_new]
@@ -170,7 +187,7 @@ class Deviation(Folding):
 
 
 class _Distinct(dict[Any, Value]):
-    """The latest of a group's distinct values, by their keys."""
+    """A group's distinct values, by their hashable forms. Full tables move to `earlier`."""
 
     __slots__ = ("earlier", "size")
 
@@ -180,7 +197,10 @@ class _Distinct(dict[Any, Value]):
 
 
 class Collecting(Reducer):
-    """Counts the distinct values. Subclasses keep other things."""
+    """A reducer with a Python object as each group's state. By itself, it is COUNT_DISTINCT.
+
+    Subclasses keep other things by overriding `_blank`, `_collect` and `_result`.
+    """
 
     def __init__(self, name: bytes) -> None:
         super().__init__(name)
@@ -191,11 +211,14 @@ class Collecting(Reducer):
         self._states += [None] * (capacity - len(self._states))
 
     def add(self, groups: Ids, batch: Batch, budget: Budget) -> None:
-        states, added = self._states, 0
+        """Collect each row's value into its group's state, unless it is null, and charge the memory."""
+        states = self._states
+        added = 0
         for group, value in zip(groups.tolist(), values_of(batch.columns[self.name]), strict=True):
             if value is not None:
                 if states[group] is None:
-                    states[group], added = self._blank(), added + _STATE_BYTES
+                    states[group] = self._blank()
+                    added += _STATE_BYTES
                 if isinstance(value, list):
                     budget.spend(len(value))
                 added += self._collect(states[group], value)
@@ -203,6 +226,7 @@ class Collecting(Reducer):
         budget.hold(added)
 
     def results(self, groups: Ids, budget: Budget) -> Results:
+        """Return the result of each group, and free its state."""
         results = []
         for group in groups.tolist():
             state = self._blank() if self._states[group] is None else self._states[group]
@@ -216,7 +240,7 @@ class Collecting(Reducer):
         return _Distinct()
 
     def _collect(self, state: Any, value: Value) -> int:
-        """Returns the bytes by which the state has grown."""
+        """Add a value to a group's state. Returns the bytes by which the state has grown."""
         key = hashable(value)
         if key in state:
             return 0
@@ -226,7 +250,8 @@ class Collecting(Reducer):
         if len(state) >= MAX_TABLE_SIZE:
             state.earlier += (state.copy(),)
             state.clear()
-        state[key], size = value, size_of(value)
+        state[key] = value
+        size = size_of(value)
         state.size += size
         return _ENTRY_BYTES + size
 
@@ -235,6 +260,8 @@ class Collecting(Reducer):
 
 
 class ToList(Collecting):
+    """TOLIST: the distinct values of a group, in the order of its rows. An array adds its elements."""
+
     needs_order = True
 
     def _collect(self, state: Any, value: Value) -> int:
@@ -248,6 +275,8 @@ class ToList(Collecting):
 
 
 class Quantile(Collecting):
+    """QUANTILE. It keeps all numbers of a group, and returns the exact one by the nearest-rank method."""
+
     def __init__(self, name: bytes, fraction: float) -> None:
         super().__init__(name)
         self._fraction = fraction
@@ -262,7 +291,7 @@ class Quantile(Collecting):
         if (number := as_number(value)) is None:
             return 0
         state.append(number)
-        return 9
+        return 9  # a double, and the array's spare room
 
     def _result(self, state: Any) -> Value:
         place = max(math.ceil(self._fraction * len(state)) - 1, 0)
@@ -287,14 +316,17 @@ class RandomSample(Collecting):
         return [0, []]
 
     def _collect(self, state: Any, value: Value) -> int:
+        """Offer a value to the sample. Once that is full, the n-th value has a chance of size / n."""
         state[0] += 1
-        place, sample = int(self._rng.random() * state[0]), state[1]
+        place = int(self._rng.random() * state[0])
+        sample = state[1]
         if len(sample) < self._size:
             sample.insert(place, value)
             return size_of(value)
         if place >= self._size:
             return 0
-        replaced, sample[place] = sample[place], value
+        replaced = sample[place]
+        sample[place] = value
         return size_of(value) - size_of(replaced)
 
     def _result(self, state: Any) -> Value:
@@ -302,27 +334,36 @@ class RandomSample(Collecting):
 
 
 class FirstValue(Collecting):
-    """The state is the sort key of the best row so far, or None if it has none, and that row's value."""
+    """FIRST_VALUE: the value of a group's first row, or of the best one by the column `by`.
+
+    The state is that row's sort key, or None if it has none, its value, and the memory that they take.
+    """
 
     needs_order = True
 
     def __init__(self, name: bytes, by: bytes | None, is_descending: bool) -> None:
         super().__init__(name)
-        self._by, self._is_descending = by, is_descending
+        self._by = by
+        self._is_descending = is_descending
 
     def instance(self, rng: Random) -> Reducer:
         return FirstValue(self.name, self._by, self._is_descending)
 
     def add(self, groups: Ids, batch: Batch, budget: Budget) -> None:
-        states, added, values = self._states, 0, values_of(batch.columns[self.name])
+        """Let each row replace its group's state if it is the first, or has a better sort key."""
+        states = self._states
+        added = 0
+        values = values_of(batch.columns[self.name])
         criteria: list[Value] = (
             [None] * batch.count if self._by is None else values_of(batch.columns[self._by])
         )
         for group, value, criterion in zip(groups.tolist(), values, criteria, strict=True):
-            key, best = None if criterion is None else sort_key(criterion), states[group]
+            key = None if criterion is None else sort_key(criterion)
+            best = states[group]
             if best is None or (key is not None and self._is_better(key, best[0])):
                 size = _STATE_BYTES + size_of(value) + size_of(criterion)
-                states[group], added = (key, value, size), added + size - (best[2] if best else 0)
+                states[group] = key, value, size
+                added += size - (best[2] if best else 0)
         budget.spend(2 * batch.count, column_size(criteria))
         budget.hold(added)
 
@@ -347,8 +388,13 @@ _OF_ONE_FIELD: dict[bytes, Callable[[bytes], Reducer]] = {
 
 
 def parse_reducer(kind: bytes, arguments: Sequence[bytes], use: Callable[[bytes], bytes]) -> Reducer:
-    """`use` checks the name of a field that the reducer reads, and returns it without `@`."""
-    words, option, keyword = Words(arguments), shown(kind), kind.upper()
+    """Parse the function and the arguments of a REDUCE clause.
+
+    `use` checks the name of a field that the reducer reads, and returns it without `@`.
+    """
+    words = Words(arguments)
+    option = shown(kind)
+    keyword = kind.upper()
     if keyword == b"COUNT":
         if words:
             raise CommandError("Count accepts 0 values only")
@@ -368,6 +414,7 @@ def parse_reducer(kind: bytes, arguments: Sequence[bytes], use: Callable[[bytes]
 
 
 def _of_field(kind: bytes, name: bytes, words: Words, use: Callable[[bytes], bytes]) -> Reducer:
+    """Create a reducer of the field `name`, and read its further arguments."""
     if kind in _OF_ONE_FIELD:
         return _OF_ONE_FIELD[kind](name)
     if kind == b"QUANTILE":

@@ -30,6 +30,8 @@ _SAMPLES_PER_BUCKET = 16
 
 @dataclass
 class Arrange:
+    """The stage for SORTBY, LIMIT or both: sorts by any `keys`, and keeps a range of the rows."""
+
     keys: list[tuple[bytes, bool]] = field(default_factory=list)
     """Each name, and whether its order is descending."""
     offset: int = 0
@@ -41,15 +43,19 @@ class Arrange:
 
     @property
     def wanted(self) -> int | None:
+        """How many rows from the first on can be in the result, or None for all."""
         return None if self.limit is None else self.offset + self.limit
 
     def run(self, rows: Stream, budget: Budget) -> Stream:
-        seen, wanted = 0, self.wanted
+        """Yield the rows from the offset up to the limit, sorted if there are keys."""
+        seen = 0
+        wanted = self.wanted
         for batch in self.sorted(rows, budget) if self.keys else rows:
             if type(batch) is not Batch:
                 yield batch
                 continue
-            start, stop = max(self.offset - seen, 0), batch.count if wanted is None else wanted - seen
+            start = max(self.offset - seen, 0)
+            stop = batch.count if wanted is None else wanted - seen
             seen += batch.count
             yield batch.sliced(start, stop) if start < min(stop, batch.count) else None
             if wanted is not None and seen >= wanted and not self.reads_all:
@@ -57,7 +63,8 @@ class Arrange:
 
     def sorted(self, rows: Stream, budget: Budget) -> Stream:
         """Yield at least the wanted rows in order. Without keys, that is the order of their ranks."""
-        wanted, held = self.wanted, _Held(budget)
+        wanted = self.wanted
+        held = _Held(budget)
         for batch in rows:
             if type(batch) is not Batch:
                 yield batch
@@ -77,6 +84,7 @@ class Arrange:
         budget.release(held.size)
 
     def _without_the_worst(self, held: _Held, wanted: int, budget: Budget) -> Generator[None, None, _Held]:
+        """Return only the best `wanted` of the held rows, with pauses while they are sorted."""
         best = _Held(budget)
         budget.release(held.size)  # the new batches share the values
         for batch in self._in_order(held.batches, budget):
@@ -98,7 +106,10 @@ class Arrange:
         return near[self._order(keys.taken(near), budget)[:wanted]]
 
     def _order(self, batch: Batch, budget: Budget) -> Ids:
-        """Null is last in both directions. As in Redis, the last direction also decides among equal rows."""
+        """Return the positions of a batch's rows in sorted order. Their ranks break ties.
+
+        Null is last in both directions. As in Redis, the last direction also decides among equal rows.
+        """
         budget.spend(batch.work + batch.count * (len(self.keys) + 1) // 2)
         criteria: list[Any] = [-batch.ranks if self.keys and self.keys[-1][1] else batch.ranks]
         for name, is_descending in reversed(self.keys):
@@ -109,10 +120,16 @@ class Arrange:
         return order
 
     def _in_order(self, batches: list[Batch], budget: Budget) -> Stream:
-        """A sample sort: pivots cut the rows into buckets of about one batch, which are sorted one by one."""
+        """Yield the rows of all batches in order, with pauses.
+
+        This is a sample sort. Pivots from a sample cut the rows into buckets of about one batch. Each block
+        of rows is sorted together with the pivots, which tells where it crosses from one bucket into the
+        next. Then the pieces of each bucket are joined and sorted.
+        """
         if not batches:
             return
-        size, count = rows_per_batch(len(batches[0].columns)), sum(map(len, batches))
+        size = rows_per_batch(len(batches[0].columns))
+        count = sum(map(len, batches))
         if count <= 2 * size:
             whole = joined(batches)
             yield whole.taken(self._order(whole, budget))
@@ -130,6 +147,7 @@ class Arrange:
             order = self._order(joined([block, pivots]), budget)
             is_pivot = order >= len(block)
             blocks[number] = block.taken(order[~is_pivot])
+            # A pivot's position in the order, less the pivots before it, is where the block enters a bucket.
             bounds.append([0, *(is_pivot.nonzero()[0] - np.arange(len(pivots))).tolist(), len(block)])
             yield None
         for number in range(len(pivots) + 1):
@@ -143,12 +161,15 @@ class Arrange:
 
 
 class _Held:
+    """The batches that a sort keeps in memory, whose size the budget holds."""
+
     def __init__(self, budget: Budget) -> None:
         self._budget = budget
         self.batches: list[Batch] = []
         self.count = self.size = 0
 
     def add(self, batch: Batch) -> None:
+        """Keep a batch unless it is empty, and charge the budget for it."""
         if batch.count:
             self.batches.append(batch)
             self.count += batch.count
@@ -164,7 +185,8 @@ def _blocks(batches: list[Batch], size: int) -> Stream:
         count += batch.count
         if count >= size or stop == len(batches):
             yield joined(batches[start:stop])
-            start, count = stop, 0
+            start = stop
+            count = 0
 
 
 def _near_the_top(column: Column, count: int, is_descending: bool) -> Ids | None:
@@ -174,7 +196,7 @@ def _near_the_top(column: Column, count: int, is_descending: bool) -> Ids | None
     if isinstance(column, np.ndarray):
         numbers = -column if is_descending else column
         last = np.partition(numbers, count - 1)[count - 1]
-        return (numbers <= last).nonzero()[0] if last == last else None
+        return (numbers <= last).nonzero()[0] if last == last else None  # NaN: too few have a value
     texts: list[Any] = values_of(column)
     if set(map(type, texts)) != {bytes}:
         return None

@@ -36,7 +36,10 @@ _PATTERNS = {
 
 @lru_cache(64)
 def _steps(layout: bytes) -> list[tuple[bytes, re.Pattern[bytes]]]:
-    """An unknown directive matches only itself."""
+    """Return each directive or literal byte of a layout, with the pattern that it matches.
+
+    An unknown directive matches only itself.
+    """
     names = _DIRECTIVE.findall(_DIRECTIVE.sub(lambda match: _SHORT_FORMS.get(match[0], match[0]), layout))
     patterns = (rb"\s*" if name.isspace() else _PATTERNS.get(name, re.escape(name)) for name in names)
     return [(name, re.compile(each, re.IGNORECASE)) for name, each in zip(names, patterns, strict=True)]
@@ -46,11 +49,13 @@ def parse_time(text: bytes, layout: bytes) -> float | None:
     """Return the Unix time, or None if the text does not fit."""
     if len(layout) > MAX_LAYOUT_BYTES:
         return None
-    words, position = dict[bytes, bytes](), 0
+    words = dict[bytes, bytes]()
+    position = 0
     for name, pattern in _steps(layout):
         if (match := pattern.match(text, position)) is None:
             return None
-        words[name], position = match[0].strip().lower(), match.end()
+        words[name] = match[0].strip().lower()
+        position = match.end()
     numbers = {name: int(word) for name, word in words.items() if name in _RANGES}
     if not all(_RANGES[name][0] <= number <= _RANGES[name][1] for name, number in numbers.items()):
         return None
@@ -60,19 +65,29 @@ def parse_time(text: bytes, layout: bytes) -> float | None:
 
 
 def _days(numbers: dict[bytes, int], words: dict[bytes, bytes]) -> int:
-    year, month = numbers.get(b"%Y", 1900), numbers.get(b"%m", 1)
+    """Return the days since 1970 for the parsed directives. As in C, the default date is 1900-01-01."""
+    year = numbers.get(b"%Y", 1900)
+    month = numbers.get(b"%m", 1)
     if b"%y" in numbers:
-        year = 1969 + (numbers[b"%y"] - 69) % 100
+        year = 1969 + (numbers[b"%y"] - 69) % 100  # 69 to 99 are 19xx, and the others 20xx
     if b"%b" in words:
         month = 1 + [name[:3] for name in _MONTHS].index(words[b"%b"][:3])
-    month, day = (1, numbers[b"%j"]) if b"%j" in numbers else (month, numbers.get(b"%d", 1))
+    if b"%j" in numbers:  # the day of the year
+        month = 1
+        day = numbers[b"%j"]
+    else:
+        day = numbers.get(b"%d", 1)
     return int(np.datetime64(f"{year:04}-{month:02}-01").astype(np.int64)) + day - 1
 
 
 def _seconds(numbers: dict[bytes, int], words: dict[bytes, bytes]) -> int:
-    hours, minutes = numbers.get(b"%H", 0), numbers.get(b"%M", 0)
+    """Return the seconds since midnight for the parsed directives, converted to UTC if there is a zone."""
+    hours = numbers.get(b"%H", 0)
+    minutes = numbers.get(b"%M", 0)
     if b"%I" in numbers:
         hours = numbers[b"%I"] % 12 + 12 * (words.get(b"%p") == b"pm")
     if (zone := words.get(b"%z", b"z").replace(b":", b"")) != b"z":
-        hours, minutes = hours - int(zone[:3]), minutes - int(zone[:1] + b"0" + zone[3:])
+        # The zone is `+hh` or `+hhmm`. Its sign applies to the minutes too.
+        hours -= int(zone[:3])
+        minutes -= int(zone[:1] + b"0" + zone[3:])
     return 3600 * hours + 60 * minutes + numbers.get(b"%S", 0)

@@ -17,7 +17,10 @@ VALUE_BYTES = 44
 
 
 class Shown:
-    """From dialect 3 on, a JSON path has two faces: stages use its first value, and a reply shows all."""
+    """A value that a reply shows as another `text`.
+
+    From dialect 3 on, stages use the first value of a JSON path, and a reply shows all of them.
+    """
 
     text: bytes
 
@@ -47,6 +50,7 @@ class Array(list[Value]):
 
 
 def size_of(value: Value) -> int:
+    """Estimate the bytes that a value takes."""
     if type(value) is Array:
         return 2 * VALUE_BYTES + value.size
     if isinstance(value, Shown):
@@ -69,6 +73,7 @@ def as_text(value: Value) -> bytes:
 
 
 def as_reply(value: Value) -> Reply:
+    """Return a value as a reply shows it. A number becomes text."""
     if isinstance(value, Shown):
         return value.text
     if isinstance(value, float):
@@ -81,7 +86,7 @@ def hashable(value: Value) -> object:
 
 
 def sort_key(value: Value) -> tuple[int, Any]:
-    """Order values of any kinds: numbers, then strings, then arrays."""
+    """Return a key that orders values of any kinds: numbers with NaN first, strings, arrays, and null."""
     if isinstance(value, float):
         return (0, value) if value == value else (0, -math.inf)
     if isinstance(value, list):

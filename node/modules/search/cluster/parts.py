@@ -21,8 +21,13 @@ _ROW_BYTES = 400
 
 
 def answer_in_steps(call: Call, name: bytes, *words: bytes, kind: type[Aggregation] = Aggregation) -> Reply:
-    """The reply names the slots that this shard has at the matching. The steps then fill in its answer."""
-    query, answers = kind(call, name, words), list[list[Any]]()
+    """Run this shard's part of an aggregation, with pauses.
+
+    `ask_shards` builds the reply at once around an empty answer, so that it names the slots that this shard
+    has at the matching. The steps then fill that answer in.
+    """
+    query = kind(call, name, words)
+    answers = list[list[Any]]()
 
     def part() -> list[Any]:
         answers.append([])
@@ -33,6 +38,7 @@ def answer_in_steps(call: Call, name: bytes, *words: bytes, kind: type[Aggregati
 
 
 def _filled(query: Aggregation, answer: list[Any], reply: Reply) -> Steps:
+    """Run the query, put its results into `answer`, which is part of `reply`, and return that in RESP3."""
     try:
         answer += yield from query.pull(_answer(query))
     finally:
@@ -41,7 +47,11 @@ def _filled(query: Aggregation, answer: list[Any], reply: Reply) -> Steps:
 
 
 def _answer(query: Aggregation) -> Stream:
-    batches, keys, count, set_aside = Output(3, query.budget), Output(3, query.budget), 0, list[bytes]()
+    """Encode this shard's rows with pauses, and then yield the `Answer` that has them."""
+    batches = Output(3, query.budget)
+    keys = Output(3, query.budget)
+    count = 0
+    set_aside = list[bytes]()
     for batch in query.shard_rows(set_aside):
         if type(batch) is Batch:
             query.budget.spend(batch.work)
@@ -54,10 +64,15 @@ def _answer(query: Aggregation) -> Stream:
 
 
 def former_part(query: Aggregation) -> list[Any]:
-    """It cannot name keys for another round, so it has no pauses."""
+    """Return this shard's rows as a `FormerAnswer`, for a node of an earlier release.
+
+    That cannot name keys for another round, so this runs without pauses.
+    """
     query.options = query.options.copied()
     query.options.loads[_KEYS] = KEY
-    rows, serials, keys = list[dict[bytes, Any]](), list[int](), list[Any]()
+    rows = list[dict[bytes, Any]]()
+    serials = list[int]()
+    keys = list[Any]()
     try:
         for batch in query.former_rows():
             if type(batch) is Batch:
@@ -72,6 +87,7 @@ def former_part(query: Aggregation) -> list[Any]:
 
 
 def answer_at_once(call: Call, name: bytes, *words: bytes) -> Reply:
+    """Answer the FT.AGGREGATE that a node of an earlier release sends to its shards."""
     query = Aggregation(call, name, words)
     command: Sequence[bytes] = b"FT.AGGREGATE", *words
     return ask_shards(call, query.entry, command, lambda: former_part(query), list, query.options)

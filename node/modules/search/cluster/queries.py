@@ -40,11 +40,16 @@ def ask_shards(
     options: Options = _DEFAULTS,
     in_steps: InSteps | None = None,
 ) -> Reply:
-    """`command` lacks the name of the index."""
+    """Run a query on all shards, and return what `merge` makes of their answers.
+
+    `part` computes this node's answer. The others get `command`, which lacks the name of the index, within
+    FT._SHARD. If the index is not spread over shards, only `part` runs.
+    """
     if not is_spread(call):
         return merge(Answers([part()]))
 
     def merge_and_warn(answers: Answers) -> Reply:
+        """Merge the answers, and add a warning to a RESP3 reply if some are missing."""
         reply = merge(answers)
         results = reply[0] if isinstance(reply, list) else reply  # it may come with a cursor
         if not answers.is_complete and isinstance(results, dict) and b"warning" in results:
@@ -57,6 +62,7 @@ def ask_shards(
     query = ShardQuery((*head, *command), part, merge_and_warn, timeout_ms, allows_partial)
     if in_steps is not None:
         former = None if in_steps.former is None else (_UNKNOWN_COMMAND, (*head, *in_steps.former))
+        # A query without a TIMEOUT of its own may take long, unless the directive sets a short limit.
         is_patient = not timeout_ms and not 0 < in_steps.timeout_ms <= _SHORT_MS
         query = replace(query, may_be_long=True, is_patient=is_patient, former=former)
     return call.ask_shards(query)
@@ -70,9 +76,15 @@ def version_words(call: Call, entry: Entry) -> tuple[bytes, ...]:
 
 
 def check_version(call: Call, words: Words) -> Entry:
-    """Return the index that another node names. TRYAGAIN makes that node wait for this one."""
-    name, fingerprint = words.take("the index"), words.take("the fingerprint")
-    stamp, field_count = words.count("the stamp"), words.count("the number of fields")
+    """Read what `version_words` has written, and return that index if this node's version can serve.
+
+    It can if it is equal, or has the same stamp and further fields. If this node has a later stamp, the index
+    no longer exists. Otherwise this node is behind, and TRYAGAIN makes the other one wait for it.
+    """
+    name = words.take("the index")
+    fingerprint = words.take("the fingerprint")
+    stamp = words.count("the stamp")
+    field_count = words.count("the number of fields")
     entry = call.module_data(Catalog).entries.get(name)
     own_stamp = call.module_data(Versions).stamps.get((INDEX, name), 0)
     if entry is None or entry.definition.fingerprint != fingerprint:
@@ -84,8 +96,12 @@ def check_version(call: Call, words: Words) -> Entry:
 
 
 def check_caught_up(call: Call, entry: Entry) -> None:
-    """Clients may have seen this index complete, so a shard that got it late must not answer with a part."""
-    late, name = call.module_data(Versions).late, entry.definition.name
+    """Raise TRYAGAIN while this shard is building an index that it got later than the others.
+
+    Clients may have seen that index complete, so the shard must not answer with a part.
+    """
+    late = call.module_data(Versions).late
+    name = entry.definition.name
     if name in late:
         if call.db.index_progress(entry) < 1:
             raise CommandError(f"TRYAGAIN a shard is still building the index {shown(name)}")

@@ -33,7 +33,7 @@ class Answer(NamedTuple):
 
 
 class FormerAnswer(NamedTuple):
-    """What nodes before `Answer` exchange: the rows as they were loaded, oldest first."""
+    """The part of a shard as earlier releases exchange it: the rows as they were loaded, oldest first."""
 
     total: int
     rows: list[dict[bytes, Any]]
@@ -45,7 +45,9 @@ class FormerAnswer(NamedTuple):
         return self.keys[0] if self.keys else b""
 
     def batches(self, names: Sequence[bytes]) -> Iterator[Batch]:
-        size, known = rows_per_batch(8 * len(names)), set(names)
+        """Convert the rows to batches with these columns. The column of LOAD * gets all other fields."""
+        size = rows_per_batch(8 * len(names))
+        known = set(names)
         for start in range(0, len(self.rows), size):
             rows = self.rows[start : start + size]
             columns: dict[bytes, Column] = {
@@ -59,10 +61,12 @@ class FormerAnswer(NamedTuple):
 
 
 def read_answer(reply: list[Any]) -> Answer | FormerAnswer:
+    """Read a shard's answer. The number of its items tells which release has sent it."""
     return FormerAnswer(*reply) if len(reply) == len(FormerAnswer._fields) else Answer(*reply)
 
 
 def former_rows(batch: Batch) -> list[dict[bytes, Any]]:
+    """Convert a batch to the rows of a `FormerAnswer`: a dict for each, without nulls and hidden loads."""
     rows: list[dict[bytes, Any]] = [{} for _ in range(len(batch))]
     for name, column in batch.columns.items():
         for row, value in zip(rows, values_of(column), strict=True):
@@ -74,7 +78,7 @@ def former_rows(batch: Batch) -> list[dict[bytes, Any]]:
 
 
 def packed(batch: Batch) -> list[Any]:
-    """An array becomes one string."""
+    """Convert a batch to a reply for another node: its ranks and its columns. An array becomes one string."""
     columns = {name: _packed_column(column) for name, column in batch.columns.items()}
     return [batch.ranks.astype("<i8").tobytes(), columns]
 
@@ -87,12 +91,14 @@ def _packed_column(column: Column) -> Any:
 
 
 def _packed_value(value: Value) -> Any:
+    """Convert a value for another node. A `Shown` one travels as a map from its text to its value."""
     if isinstance(value, Shown):
         return {value.text: float(value) if isinstance(value, float) else bytes(value)}
     return list(map(_packed_value, value)) if isinstance(value, list) else value
 
 
 def unpacked(reply: list[Any]) -> Batch:
+    """Rebuild a batch from the result of `packed`."""
     ranks, columns = reply
     return Batch(
         np.frombuffer(ranks, "<i8"), {name: _unpacked_column(each) for name, each in columns.items()}
@@ -107,9 +113,10 @@ def _unpacked_column(column: Any) -> Column:
 
 
 def _unpacked_value(value: Any) -> Value:
+    """Rebuild a value from the result of `_packed_value`."""
     if isinstance(value, dict):
         ((text, first),) = value.items()
         return shown_as(first, text)
     if isinstance(value, list):
         return list(map(_unpacked_value, value))
-    return value if value == value else math.nan
+    return value if value == value else math.nan  # as one object, so that it forms one group

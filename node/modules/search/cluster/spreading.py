@@ -49,7 +49,8 @@ from shoal.plugin import OK, Answers, Call, CommandError, Execute, Reply, ShardQ
 
 WAIT_MS = 2000
 """How long a command waits for a silent shard."""
-COMPARE_EVERY_MS, COMPARE_MS_PER_SHARD = 1000, 100
+COMPARE_EVERY_MS = 1000
+COMPARE_MS_PER_SHARD = 100
 """A large cluster compares less often, so that a node gets at most ten requests a second."""
 
 
@@ -59,11 +60,13 @@ def _define(change: Callable[..., Reply], call: Call, *arguments: bytes) -> Repl
         return change(call, *arguments)
     before = contents(call)
     change(call, *arguments)
-    after, records = contents(call), []
+    after = contents(call)
+    records = []
     replaces = change is defining.ft_restore
     for key in before | after:
         if before.get(key) is not after.get(key):
             record = record_of(call, *key)
+            # FT.ALTER keeps the stamp. See `versions.py`.
             is_altered = record.kind == INDEX and key in before and key in after and not replaces
             records.append(record if is_altered else record._replace(stamp=next_stamp(call, *key)))
     keep_stamps(call, records, NOW)
@@ -91,14 +94,20 @@ def ask_primaries(
 def _send(
     call: Call, records: Sequence[Record], mode: bytes, merge: Callable[[Answers], Reply] = lambda _: OK
 ) -> Reply:
+    """Make every primary adopt these records, and merge their answers."""
     return ask_primaries(call, (SYNC, mode, *to_words(records)), partial(adopt, call, records, mode), merge)
 
 
 def ft_sync(call: Call, *arguments: bytes) -> Reply:
+    """Adopt the records that another node sends, or with the mode STAMPS only note their stamps.
+
+    Shortly after a flush, LATE records are ignored, so that no index returns amid a flush of all shards.
+    """
     check_shared(call)
     words = Words(arguments)
     mode = words.choice("the mode", MODES)
-    records, versions = list(read_records(words)), call.module_data(Versions)
+    records = list(read_records(words))
+    versions = call.module_data(Versions)
     if mode == STAMPS:
         keep_stamps(call, records, mode)
     elif mode == NOW or call.is_replaying or not versions.awaits_other_flushes(call.steady_ms):
@@ -110,10 +119,16 @@ def ft_sync(call: Call, *arguments: bytes) -> Reply:
 
 
 def ft_dropindex(call: Call, name: bytes, *options: bytes) -> Reply:
+    """Drop an index on all shards. With DD, each shard first lists or deletes its documents.
+
+    A whole database without indexes of its own drops that of database 0, unless it has itself dropped one
+    with this name.
+    """
     may_inherit = inherits_indexes(call) and name not in call.module_data(dropped_names.DroppedNames).names
     if may_inherit and (inherited := call.shared_data(Catalog).find(name)):
         return _drop_inherited(call, inherited, options)
-    entry, drop = call.module_data(Catalog).find(name), partial(_define, defining.ft_dropindex, call, name)
+    entry = call.module_data(Catalog).find(name)
+    drop = partial(_define, defining.ft_dropindex, call, name)
     if (
         entry is None
         or defining.modes_of(call, entry, options) != [b"DD"]
@@ -150,6 +165,10 @@ def _drop_inherited(call: Call, entry: Entry, options: tuple[bytes, ...]) -> Rep
 
 
 def ft_dropindex_if_present(call: Call, name: bytes, *options: bytes) -> Reply:
+    """Run FT._DROPINDEXIFX, which drops an index if it exists.
+
+    In a replication stream or an AOF, its options may instead carry a record that older replicas ignore.
+    """
     if call.is_replaying and options[:1] in ((dropping.BEGIN,), (dropping.END,)):
         return dropping.follow(call, Words(options))
     if call.is_replaying and options[:1] == (special_fields.ADD_FIELD,):
@@ -160,11 +179,13 @@ def ft_dropindex_if_present(call: Call, name: bytes, *options: bytes) -> Reply:
 
 
 def ft_deletedocs(call: Call, *version: bytes) -> Reply:
+    """Start to delete this shard's documents of the index that another node is dropping."""
     part = partial(_begin_deleting, call, check_version(call, Words(version)))
     return call.ask_shards(ShardQuery((b"FT._DELETEDOCS", *version), part, lambda answers: OK))
 
 
 def _begin_deleting(call: Call, entry: Entry) -> None:
+    """Delete this shard's documents of an index: at once, or by the timer if they are many."""
     check_caught_up(call, entry)
     if dropping.needs_steps(call, entry):
         dropping.begin(call, entry, call.now_ms)
@@ -173,7 +194,10 @@ def _begin_deleting(call: Call, entry: Entry) -> None:
 
 
 def _drop_everywhere(call: Call, name: bytes) -> Reply:
-    """A merge cannot write, so this node gets the records as the others do."""
+    """Drop an index on all shards, and wait until they have deleted its documents.
+
+    This runs in a merge, which cannot write. So this node gets the records as the others do.
+    """
 
     def merge(answers: Answers) -> Reply:
         if not answers:
@@ -190,9 +214,13 @@ def _tombstones(call: Call, name: bytes) -> list[Record]:
 
 
 def _await_deletions(call: Call) -> Reply:
-    """A shard that fails now goes on by itself. An earlier release is done, and refuses the question."""
+    """Ask the primaries again and again, until none has documents left to delete.
+
+    A shard that fails now goes on by itself. An earlier release is done, and refuses the question.
+    """
 
     def merge(counts: Answers) -> Reply:
+        """Reply if no shard has documents left, and otherwise ask again."""
         if None in counts:  # from `part`, which runs if this node is alone
             return call.run_in_steps(dropping.until_deleted(call))
         # The shards answer for database 0. A whole database is on this node.
@@ -206,9 +234,14 @@ def _await_deletions(call: Call) -> Reply:
 
 
 def compare_with_shards(call: Call, execute: Execute) -> None:
+    """The anti-entropy timer: compare digests with all primaries, and send all records if any differs.
+
+    It also drops the indexes that have come back after a flush, if every shard turns out to be flushed.
+    """
     if not is_spread(call):
         return
-    versions, now_ms = call.module_data(Versions), call.steady_ms
+    versions = call.module_data(Versions)
+    now_ms = call.steady_ms
     if call.is_primary and not call.has_slots:
         versions.at_flush = None  # that was no flush of a shard, even if this node becomes one
     if versions.awaits_other_flushes(now_ms) or not call.is_primary or now_ms < versions.next_comparison_ms:
@@ -220,6 +253,7 @@ def compare_with_shards(call: Call, execute: Execute) -> None:
         return _send(call, all_records(call), LATE)
 
     def merge(digests: Answers) -> Reply:
+        """Schedule the next comparison, and send all records if some digest differs from this node's."""
         versions.next_comparison_ms = now_ms + max(COMPARE_EVERY_MS, COMPARE_MS_PER_SHARD * len(digests))
         if set(digests) <= {digest_of(call)}:
             return None
@@ -240,12 +274,18 @@ def ft_digest(call: Call) -> Reply:
 
 
 def ft_create(call: Call, *arguments: bytes) -> Reply:
-    """An index that came back amid a flush of all shards is no obstacle, even before the timer drops it."""
-    name, may_ask = arguments[0], is_spread(call) and call.can_wait and not call.db.index
+    """Create an index on all shards.
+
+    An index of that name which came back amid a flush of all shards is no obstacle. It is dropped first,
+    without waiting for the timer.
+    """
+    name = arguments[0]
+    may_ask = is_spread(call) and call.can_wait and not call.db.index
     if not (may_ask and name in call.module_data(Catalog).entries and is_flushed(call, (INDEX, name))):
         return _define(defining.ft_create, call, *arguments)
 
     def create(dropped: list[Record]) -> Reply:
+        """Create the index on all shards, provided that its predecessor has been dropped."""
         if not dropped:
             raise CommandError("Index already exists")
         definition = defining.with_usual_paths(call, parse_definition(arguments, is_strict=True), 0)
@@ -257,10 +297,14 @@ def ft_create(call: Call, *arguments: bytes) -> Reply:
 
 
 def _drop_if_all_are_flushed(call: Call, keys: Iterable[Key], then: Callable[[list[Record]], Reply]) -> Reply:
-    """A shard that is down, or too old to know FT._FLUSHED, gives no answer, and so keeps the indexes."""
+    """Drop those of the indexes and aliases that every shard has flushed, and pass the records to `then`.
+
+    A shard that is down, or too old to know FT._FLUSHED, gives no answer, and so keeps the indexes.
+    """
     stamps = stamps_of(call, keys)
 
     def merge(answers: Answers) -> Reply:
+        """Send a tombstone for each key that all shards with slots have flushed at this stamp."""
         shards = [set(map(tuple, answer)) for answer in answers if answer is not None]
         flushed = set.intersection(*shards) if shards and answers.is_complete else ()
         # The least stamp that wins, so that an index that has been created again stays.
@@ -271,6 +315,7 @@ def _drop_if_all_are_flushed(call: Call, keys: Iterable[Key], then: Callable[[li
 
 
 def ft_flushed(call: Call) -> Reply:
+    """Return the kind, name and stamp of each record that this shard has flushed, or None without slots."""
     if not call.has_slots:
         return None  # it has no say
     stamps = stamps_of(call, [*call.module_data(Versions).stamps, *contents(call)])

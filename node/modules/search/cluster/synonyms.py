@@ -35,8 +35,10 @@ _entry = partial(named_entry, error="Unknown index name")
 
 
 def ft_synupdate(call: Call, name: bytes, group: bytes, *arguments: bytes) -> Reply:
+    """Add words to a group of synonyms on this node, and then on all other shards."""
     skips = arguments[0].upper() == _SKIP
-    entry, words = _entry(call, name), arguments[skips:]
+    entry = _entry(call, name)
+    words = arguments[skips:]
     if not call.is_replaying:
         _check_limits(entry, group, words)
     _add(call, entry, group, words, skips)
@@ -49,6 +51,7 @@ def ft_synupdate(call: Call, name: bytes, group: bytes, *arguments: bytes) -> Re
 
 
 def _check_limits(entry: Entry, group: bytes, words: Sequence[bytes]) -> None:
+    """Raise an error if a word is too long, or if the new ones would exceed `MAX_SYNONYMS`."""
     if max(map(len, (group, *words))) > MAX_WORD_BYTES:
         raise CommandError(f"A synonym or its group is longer than {MAX_WORD_BYTES} bytes")
     room = max(MAX_SYNONYMS - entry.synonyms.count, 0)
@@ -59,8 +62,14 @@ def _check_limits(entry: Entry, group: bytes, words: Sequence[bytes]) -> None:
 
 
 def _add(call: Call, entry: Entry, group: bytes, words: Sequence[bytes], skips: bool) -> None:
+    """Add words to a group on this node, and propagate that if it changes anything.
+
+    With `skips`, for SKIPINITIALSCAN, the new words do not apply to the present documents. An update without
+    it stands for a scan, after which all synonyms apply to all documents.
+    """
     index = call.databases_with(entry)[0].index_of(entry)  # whichever database the client has selected
     new = entry.synonyms.add(group, map(lowered, words))
+    # Nothing changes: no word is new, and no skipped synonyms become effective.
     if not new and (skips or not words or not index.late_synonyms):
         return
     if not skips:
@@ -68,7 +77,8 @@ def _add(call: Call, entry: Entry, group: bytes, words: Sequence[bytes], skips: 
     elif present := [word for word in new if word in index.text.postings.lists]:
         index.skip_documents(group, present)
     call.module_data_changed(keeps_indexes=True)
-    name, listed = entry.definition.name, new or [lowered(words[0])]
+    name = entry.definition.name
+    listed = new or [lowered(words[0])]
     call.propagate_data(*update_command(name, group, [_SKIP, *listed] if skips else listed))
 
 
@@ -92,11 +102,19 @@ def _send(call: Call, records: list[bytes]) -> Reply:
 
 
 def ft_synmerge(call: Call, *arguments: bytes) -> Reply:
-    """Each record has an index, perhaps SKIPINITIALSCAN, its stamp, a group, and counted words."""
-    entries, words, records = call.module_data(Catalog).entries, Words(arguments), []
+    """Add the synonyms that another shard sends, for the indexes that have the same stamp here.
+
+    Each record has an index, perhaps SKIPINITIALSCAN, its stamp, a group, and counted words.
+    """
+    entries = call.module_data(Catalog).entries
+    words = Words(arguments)
+    records = []
     while words:
-        name, skips, stamp = words.take("the index"), words.skip(_SKIP), words.count("the stamp")
-        group, members = words.take("a group"), words.counted("a group")
+        name = words.take("the index")
+        skips = words.skip(_SKIP)
+        stamp = words.count("the stamp")
+        group = words.take("a group")
+        members = words.counted("a group")
         if name in entries and stamp == _stamp(call, name):
             records.append((entries[name], group, members, skips))
     for record in records:
@@ -105,23 +123,34 @@ def ft_synmerge(call: Call, *arguments: bytes) -> Reply:
 
 
 def ft_syndigest(call: Call) -> list[list[bytes | int]]:
+    """Return the name, the stamp and the fingerprint of the synonyms of each index."""
     entries = call.module_data(Catalog).entries
     return [[name, _stamp(call, name), entry.synonyms.fingerprint] for name, entry in entries.items()]
 
 
 def compare_with_shards(call: Call, execute: Execute) -> None:
+    """The anti-entropy timer: compare fingerprints with all primaries, and send the buckets that differ.
+
+    A round ends after about `PAIRS_PER_ROUND` pairs. If more remain, the next one follows sooner.
+    """
     if not (is_spread(call) and call.is_primary):
         return
-    versions, entries, now_ms = call.module_data(Versions), call.module_data(Catalog).entries, call.steady_ms
+    versions = call.module_data(Versions)
+    entries = call.module_data(Catalog).entries
+    now_ms = call.steady_ms
     if now_ms < versions.next_synonyms_ms or not any(entry.synonyms.count for entry in entries.values()):
         return
 
     def merge(answers: Answers) -> Reply:
-        buckets, records, count = _differing(call, answers), list[bytes](), 0
+        """Send the pairs of some buckets that differ, and schedule the next round."""
+        buckets = _differing(call, answers)
+        records = list[bytes]()
+        count = 0
         call.rng.shuffle(buckets)  # so that a shard that takes none does not hold up the others
         while buckets and count < PAIRS_PER_ROUND:
             name, bucket = buckets.pop()
-            stamp, count = b"%d" % _stamp(call, name), count + len(bucket) // 2
+            stamp = b"%d" % _stamp(call, name)
+            count += len(bucket) // 2
             for group, word in zip(bucket[::2], bucket[1::2], strict=True):
                 records += name, stamp, group, b"1", word
         pause_ms = COMPARE_MS_PER_SHARD * len(answers)
@@ -134,7 +163,8 @@ def compare_with_shards(call: Call, execute: Execute) -> None:
 
 def _differing(call: Call, answers: Answers) -> list[tuple[bytes, list[bytes]]]:
     """Return the buckets in which some shard differs, each with the name of its index."""
-    entries, found = call.module_data(Catalog).entries, {}
+    entries = call.module_data(Catalog).entries
+    found = {}
     for name, stamp, fingerprint in dict.fromkeys(tuple(each) for answer in answers for each in answer):
         if name in entries and stamp == _stamp(call, name):
             for number, bucket in entries[name].synonyms.differing(fingerprint).items():

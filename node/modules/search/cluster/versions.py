@@ -34,6 +34,8 @@ Key = tuple[bytes, bytes]
 
 
 class Record(NamedTuple):
+    """The version of one index or alias, in the form in which shards exchange it."""
+
     kind: bytes
     name: bytes
     stamp: int
@@ -43,17 +45,22 @@ class Record(NamedTuple):
 
     @property
     def order(self) -> tuple[int, int, list[bytes]]:
+        """The key by which the greater of two records of a name wins."""
         return self.stamp, len(self.words), list(self.words)
 
 
 def to_words(records: Iterable[Record]) -> Iterator[bytes]:
+    """Encode records as the arguments of FT._SYNC."""
     for kind, name, stamp, words in records:
         yield from (kind, name, b"%d" % stamp, b"%d" % len(words), *words)
 
 
 def read_records(words: Words) -> Iterator[Record]:
+    """Decode the records that `to_words` has encoded."""
     while words:
-        kind, name, stamp = words.choice("a record", KINDS), words.take("a name"), words.count("a stamp")
+        kind = words.choice("a record", KINDS)
+        name = words.take("a name")
+        stamp = words.count("a stamp")
         record = Record(kind, name, stamp, words.counted("a record"))
         if kind == ALIAS and len(record.words) > 1:
             raise CommandError("An alias names one index")
@@ -74,24 +81,30 @@ class Versions(ModuleData):
         self.late: set[bytes] = set()
         """The indexes that came later than on other shards, and may still lack keys that clients expect."""
         self.next_comparison_ms = self.next_synonyms_ms = self.next_expiry_ms = 0
+        """When each timer may next ask the other shards: about definitions, synonyms and temporary indexes.
+        """
         self.at_flush: dict[Key, int] | None = None
         """The stamps at the last flush. They are not saved: a node that forgets a flush keeps its indexes."""
-        self._is_newly_flushed, self._flush_ends_ms = False, 0
+        self._is_newly_flushed = False
+        self._flush_ends_ms = 0
 
     def flushed(self) -> bool:
-        """A flush empties the catalog and keeps the stamps, so its records lose to those of other shards.
+        """Remember the stamps at a flush. Returns False, because no saved data changes.
 
+        A flush empties the catalog and keeps the stamps, so its records lose to those of other shards.
         Flushing one shard must not drop the indexes of all. `spreading.py` drops an index once it
         `is_flushed` on every shard, however long the client takes from one to the next.
         """
         self.at_flush = self.stamps.copy()
-        self.digest, self._is_newly_flushed = None, True
+        self.digest = None
+        self._is_newly_flushed = True
         return False
 
     def awaits_other_flushes(self, now_ms: int) -> bool:
-        """The wait begins with the first call after a flush."""
+        """Return whether a flush is less than `RETURN_MS` old, counted from the first call after it."""
         if self._is_newly_flushed:
-            self._is_newly_flushed, self._flush_ends_ms = False, now_ms + RETURN_MS
+            self._is_newly_flushed = False
+            self._flush_ends_ms = now_ms + RETURN_MS
         return now_ms < self._flush_ends_ms
 
     def is_empty(self) -> bool:
@@ -107,6 +120,7 @@ class Versions(ModuleData):
 
     @classmethod
     def load(cls, items: Items) -> Loading[Self]:
+        """Read what `save` writes: a count, and the kind, name and stamp of each record."""
         versions = cls()
         for _ in range((yield from items.unsigned())):
             key = (yield from items.string()), (yield from items.string())
@@ -118,13 +132,16 @@ class Versions(ModuleData):
 
 
 def contents(call: Call) -> dict[Key, Definition | bytes]:
+    """Return what the catalog has for each key: an index's definition, or the index that an alias names."""
     catalog = call.module_data(Catalog)
     indexes = {(INDEX, name): entry.definition for name, entry in catalog.entries.items()}
     return {**indexes, **{(ALIAS, alias): name for alias, name in catalog.aliases.items()}}
 
 
 def record_of(call: Call, kind: bytes, name: bytes) -> Record:
-    catalog, stamp = call.module_data(Catalog), call.module_data(Versions).stamps.get((kind, name), 0)
+    """Return this node's record of a name. It has no words if the name was dropped, or is unknown."""
+    catalog = call.module_data(Catalog)
+    stamp = call.module_data(Versions).stamps.get((kind, name), 0)
     if kind == ALIAS:
         return Record(kind, name, stamp, [catalog.aliases[name]] if name in catalog.aliases else ())
     entry = catalog.entries.get(name)
@@ -136,6 +153,7 @@ def all_records(call: Call) -> list[Record]:
 
 
 def digest_of(call: Call) -> bytes:
+    """Return a hash of all records, which is equal on shards that agree."""
     versions = call.module_data(Versions)
     if versions.digest is None:
         versions.digest = digest(to_words(all_records(call)))
@@ -149,7 +167,9 @@ def stamps_of(call: Call, keys: Iterable[Key]) -> dict[Key, int]:
 
 def is_flushed(call: Call, key: Key) -> bool:
     """Whether a record precedes this node's last flush, and is gone or has come back without documents."""
-    versions, catalog, (kind, name) = call.module_data(Versions), call.module_data(Catalog), key
+    versions = call.module_data(Versions)
+    catalog = call.module_data(Catalog)
+    kind, name = key
     if versions.at_flush is None or versions.at_flush.get(key, 0) != versions.stamps.get(key, 0):
         return False
     if kind == ALIAS:
@@ -159,7 +179,10 @@ def is_flushed(call: Call, key: Key) -> bool:
 
 
 def next_stamp(call: Call, kind: bytes, name: bytes) -> int:
-    """The clock decides only against changes that this node has missed. A mere count would lose to those."""
+    """Return the stamp for a change of a name: the time, but at least one more than its last stamp.
+
+    The clock decides only against changes that this node has missed. A mere count would lose to those.
+    """
     return max(call.now_ms, call.module_data(Versions).stamps.get((kind, name), 0) + 1)
 
 
@@ -193,7 +216,10 @@ def adopt(call: Call, records: Iterable[Record], mode: bytes) -> None:
 
 
 def _define(call: Call, definition: Definition) -> bool:
-    """Keep the present index if it can serve. Returns whether keys have to be read."""
+    """Create or extend an index so that it has this definition. Returns whether keys have to be read.
+
+    The present index is kept if it is equal, or only lacks fields at the end.
+    """
     entry = call.module_data(Catalog).entries.get(definition.name)
     kept = 0 if entry is None else len(entry.definition.fields)
     if entry is None or entry.definition != replace(definition, fields=definition.fields[:kept]):
@@ -209,7 +235,8 @@ def keep_stamps(call: Call, records: Sequence[Record], mode: bytes) -> None:
     """Note the stamps of changes that the catalog has, and propagate the changes."""
     versions = call.module_data(Versions)
     versions.stamps |= {(record.kind, record.name): record.stamp for record in records}
-    versions.digest, versions.next_comparison_ms = None, 0
+    versions.digest = None
+    versions.next_comparison_ms = 0
     if len(versions.stamps) > MAX_DROPPED and mode != STAMPS:
         present = contents(call)
         dropped = sorted((stamp, key) for key, stamp in versions.stamps.items() if key not in present)

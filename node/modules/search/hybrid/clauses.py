@@ -45,14 +45,17 @@ class _Settings(dict[bytes, bytes]):
             self[name] = value
 
     def __missing__(self, name: bytes) -> bytes:
+        """Raise the error for a required setting that the clause lacks."""
         raise CommandError(f"Missing required argument {shown(name)}")
 
     def count(self, name: bytes) -> int:
+        """Return a setting that must be a positive integer."""
         if count := to_count(self[name]):
             return count
         raise _invalid(name)
 
     def number(self, name: bytes, minimum: float = 0) -> float:
+        """Return a setting that must be a finite number from `minimum` on."""
         number = to_number(self[name])
         if number is None or number < minimum or math.isinf(number):
             raise _invalid(name)
@@ -64,6 +67,8 @@ def _invalid(name: bytes) -> CommandError:
 
 
 class HybridOptions(AggregateOptions):
+    """The parsed arguments of FT.HYBRID. Each request has its own, because `fusion` keeps a state."""
+
     text: bytes
     """The query of the SEARCH clause."""
     filter = b"*"
@@ -72,7 +77,9 @@ class HybridOptions(AggregateOptions):
     is_unsorted = _has_load = _has_method = False
 
     def _read_all(self, arguments: Sequence[bytes]) -> None:
-        self.fusion, words = Fusion(), Words(arguments)
+        """Read SEARCH, VSIM and the other options. Without SORTBY, LIMIT or a cursor, add a limit."""
+        self.fusion = Fusion()
+        words = Words(arguments)
         self.vector_settings: dict[bytes, bytes] = {}
         self._read_search(words)
         self._read_vector(words)
@@ -83,6 +90,7 @@ class HybridOptions(AggregateOptions):
             self._add(Arrange(limit=DEFAULT_SORTED_ROWS))
 
     def _read_search(self, words: Words) -> None:
+        """Read the SEARCH clause, up to and including the word VSIM."""
         if words.peek().isdigit() and not words.skip(b"2"):
             raise CommandError("FT.HYBRID currently supports only two subqueries")
         if not words.skip(SEARCH):
@@ -99,8 +107,12 @@ class HybridOptions(AggregateOptions):
                 raise CommandError("VSIM argument is required")
 
     def _read_vector(self, words: Words) -> None:
-        """As in Redis, a FILTER after YIELD_SCORE_AS is a stage, unless it begins with a count."""
-        field, self.vector = words.take("VSIM"), words.take("VSIM")
+        """Read the VSIM clause: the field, the vector, KNN or RANGE, a filter, and a name for its score.
+
+        As in Redis, a FILTER after YIELD_SCORE_AS is a stage, unless it begins with a count.
+        """
+        field = words.take("VSIM")
+        self.vector = words.take("VSIM")
         if not field.startswith(b"@"):
             raise CommandError("Missing @ prefix for vector field name")
         self.field = field[1:]
@@ -114,11 +126,13 @@ class HybridOptions(AggregateOptions):
             (self._read_vector_filter if words.peek().isdigit() else self.read_filter)(words)
 
     def _read_vector_method(self, method: bytes, words: Words) -> None:
+        """Read the counted settings of KNN or RANGE. SHARD_K_RATIO is only checked."""
         settings = _Settings(method, words.counted(shown(method)))
         if method == b"KNN":
             self.fusion.neighbors = settings.count(b"K")
         else:
-            self.fusion.neighbors, self.radius = None, settings.number(b"RADIUS")
+            self.fusion.neighbors = None
+            self.radius = settings.number(b"RADIUS")
         if b"SHARD_K_RATIO" in settings and not 0 < settings.number(b"SHARD_K_RATIO") <= 1:
             raise _invalid(b"SHARD_K_RATIO")
         for name in settings.keys() & (b"EF_RUNTIME", b"EPSILON"):
@@ -126,20 +140,27 @@ class HybridOptions(AggregateOptions):
         self._name_score(VSIM, settings.get(_YIELD))
 
     def _read_vector_filter(self, words: Words) -> None:
-        """Its settings choose among strategies that give the same result."""
+        """Read the FILTER of VSIM: a query, or a count, a query and settings.
+
+        The settings are only checked, because they choose among strategies that give the same result.
+        """
         arguments = words.counted("FILTER") if words.peek().isdigit() else [words.take("FILTER")]
         if not arguments:
             raise CommandError("Missing filter-expression for FILTER")
-        self.filter, settings = arguments[0], _Settings(b"FILTER", arguments[1:])
+        self.filter = arguments[0]
+        settings = _Settings(b"FILTER", arguments[1:])
         if settings.get(b"POLICY", b"ADHOC").upper() not in (b"ADHOC", b"ADHOC_BF", b"BATCHES"):
             raise _invalid(b"POLICY")
         if b"BATCH_SIZE" in settings:
             settings.count(b"BATCH_SIZE")
 
     def read_combine(self, words: Words) -> None:
+        """Read the COMBINE clause: RRF (reciprocal rank fusion) or LINEAR, and its settings."""
         if self._has_method:
             raise CommandError("Duplicate COMBINE argument")
-        method, fusion, self._has_method = words.choice("COMBINE", (b"RRF", b"LINEAR")), self.fusion, True
+        method = words.choice("COMBINE", (b"RRF", b"LINEAR"))
+        fusion = self.fusion
+        self._has_method = True
         # Without settings, redis-py sends no count.
         settings = _Settings(method, words.counted(shown(method)) if words.peek().isdigit() else ())
         if b"WINDOW" in settings:
@@ -157,6 +178,7 @@ class HybridOptions(AggregateOptions):
             self._name_score(COMBINE, words.take("YIELD_SCORE_AS"))
 
     def _name_score(self, clause: bytes, name: bytes | None) -> None:
+        """Record the column that YIELD_SCORE_AS names for the score of a clause, if any."""
         if name is None:
             return
         if clause in self.fusion.names.values():
@@ -179,7 +201,10 @@ class HybridOptions(AggregateOptions):
         raise unsupported(b"DIALECT in FT.HYBRID")
 
     def resolve(self, definition: Definition, provided: Container[bytes]) -> None:
-        """A row has the key and the fused score if there is no LOAD, or if the query names them."""
+        """Decide which columns the fusion gives, and resolve the others as for an aggregation.
+
+        A row has the key and the fused score if there is no LOAD, or if the query names them.
+        """
         names = self.fusion.names
         for name in names:
             if name in definition.by_name or self.loads.get(name, name) != name:
@@ -189,6 +214,7 @@ class HybridOptions(AggregateOptions):
         if SCORE in self._unresolved or not (self._has_load or COMBINE in names.values()):
             self.loads.setdefault(SCORE, SCORE)
         clauses = {SCORE: COMBINE, **names}
+        # A LOAD of a score is served by the fusion, and not by the documents.
         names |= {name: clauses[path] for name, path in self.loads.items() if path in clauses}
         self.loads = {name: path for name, path in self.loads.items() if name not in names}
         super().resolve(definition, names)

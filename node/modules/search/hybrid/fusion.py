@@ -11,15 +11,25 @@ from shoal.node.modules.search.index.parts import Ids, Numbers
 from shoal.node.modules.search.rows.ranking import first_by_number
 from shoal.plugin import Budget
 
-TEXT_SCORE, DISTANCE = b"\0text", b"\0distance"
-"""The columns that a shard sends. Each is null for a document that only the other search has found."""
-SEARCH, VSIM, COMBINE = b"SEARCH", b"VSIM", b"COMBINE"
-"""Each of these clauses has a score."""
+# The columns that a shard sends. Each is null for a document that only the other search has found.
+TEXT_SCORE = b"\0text"
+DISTANCE = b"\0distance"
+# The clauses that have a score.
+SEARCH = b"SEARCH"
+VSIM = b"VSIM"
+COMBINE = b"COMBINE"
 
 
 @dataclass
 class Fusion:
+    """Combines the rankings of the text query and of the vector search.
+
+    Reciprocal rank fusion (RRF) gives a document `1 / (constant + rank)` for each ranking that has it. LINEAR
+    gives it the weighted sum of its two scores.
+    """
+
     window: int = 20
+    """How many of the best matches of each ranking take part."""
     neighbors: int | None = 10
     """K, or None for a range."""
     constant: float = 60.0
@@ -35,11 +45,13 @@ class Fusion:
 
     @property
     def vector_window(self) -> int:
+        """How many of the nearest vectors take part: the window, or K if that is less."""
         return min(self.neighbors or self.window, self.window)
 
     def run(self, rows: Stream, budget: Budget) -> Stream:
         """Yield the rows that are in a window, in any order. Their ranks are their places in the result."""
-        batches, held = list[Batch](), 0
+        batches = list[Batch]()
+        held = 0
         for batch in rows:
             if type(batch) is Batch:
                 batches.append(batch)
@@ -51,13 +63,16 @@ class Fusion:
             return
         serials = np.concatenate([batch.ranks for batch in batches])
         scores, order = self._scored(_popped(batches, TEXT_SCORE), _popped(batches, DISTANCE), serials)
-        places, stop, self.count = np.full(len(serials), -1), 0, len(order)
+        places = np.full(len(serials), -1)
+        stop = 0
+        self.count = len(order)
         places[order] = np.arange(len(order))
         budget.spend(8 * CALL_UNITS + len(serials))
         budget.release(held)  # the sort that follows holds the rows
         for batch in batches:
             yield None
-            start, stop = stop, stop + len(batch)
+            start = stop
+            stop += len(batch)
             added = {name: scores[clause][start:stop] for name, clause in self.names.items()}
             batch = Batch(places[start:stop], {**batch.columns, **added})
             budget.spend(batch.work)
@@ -75,7 +90,8 @@ class Fusion:
         scores[VSIM][windows[VSIM]] = self._similarities(distances[windows[VSIM]])
         if self.only is not None:
             return scores | {COMBINE: scores[self.only]}, windows[self.only]
-        fused, is_found = np.zeros(len(serials)), np.zeros(len(serials), np.bool_)
+        fused = np.zeros(len(serials))
+        is_found = np.zeros(len(serials), np.bool_)
         for number, (clause, window) in enumerate(windows.items()):
             is_found[window] = True
             if self.weights is None:
@@ -87,14 +103,17 @@ class Fusion:
         return scores | {COMBINE: fused}, found[np.lexsort((serials[found], -fused[found]))]
 
     def _similarities(self, distances: Numbers) -> Numbers:
+        """Convert distances to scores, in which higher is better."""
         return 1 / (1 + distances) if self.metric == b"L2" else 1 - distances / 2
 
 
 def _popped(batches: list[Batch], name: bytes) -> Numbers:
+    """Remove a column from all batches, and return it as one array."""
     return np.concatenate([np.asarray(batch.columns.pop(name)) for batch in batches])
 
 
 def _lowest(numbers: Numbers, serials: Ids, count: int) -> Ids:
+    """Return the positions of the `count` lowest numbers in order, without those that are NaN."""
     positions = first_by_number(numbers, serials, count)
     present: Ids = positions[~np.isnan(numbers[positions])]
     return present

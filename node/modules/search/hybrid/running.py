@@ -27,9 +27,10 @@ from shoal.plugin import Call, CommandError, Reply
 
 
 class Hybrid(Aggregation):
-    """As a `QueryRequest`, it is the SEARCH clause."""
+    """One FT.HYBRID. As a `QueryRequest` it is the SEARCH clause, and `_vectors` is the VSIM clause."""
 
-    part, former_part = b"HYBRID-PART", None
+    part = b"HYBRID-PART"
+    former_part = None
     options: HybridOptions
 
     def __init__(self, call: Call, name: bytes, words: Sequence[bytes]) -> None:
@@ -40,31 +41,42 @@ class Hybrid(Aggregation):
         self.has_bare_rows = self.options.cursor is None
 
     def _parse(self, call: Call, words: Sequence[bytes]) -> Parsed:
-        """These options are not cached, because they hold the vector and the state of the fusion."""
+        """Parse the arguments, with a dialect of at least 2.
+
+        These options are not cached, because they hold the vector and the state of the fusion.
+        """
         options = HybridOptions(words)
         options.dialect = max(DEFAULT_DIALECT(call), 2)
         return options.text, options, options.parameters
 
     def _vector_request(self, call: Call, name: bytes) -> QueryRequest:
-        request, node = QueryRequest(call, name, self.options.filter, self.options, self.budget), self._node()
+        """Return the request for the VSIM clause: its vector search, restricted by its FILTER."""
+        request = QueryRequest(call, name, self.options.filter, self.options, self.budget)
+        node = self._node()
         among = request.root and _for_hybrid(request.root, "VSIM FILTER")
-        request.root, request.distance_names = node, [DISTANCE]
+        request.root = node
+        request.distance_names = [DISTANCE]
         request.nearest = None if node.count is None else node
         if not isinstance(among, Everything):
-            request.add_filters([among or Not(Everything())])
+            request.add_filters([among or Not(Everything())])  # a filter without words matches nothing
         return request
 
     def _node(self) -> Similar:
-        options, fusion = self.options, self.options.fusion
+        """Return the KNN or range node for the VSIM clause, and tell the fusion the field's metric."""
+        options = self.options
+        fusion = self.options.fusion
         field = self.definition.by_name.get(options.field)
         if field is None or field.vector is None:
             raise CommandError(f"Expected a VECTOR field `{shown(options.field)}`")
-        blob, name = options.vector, options.vector[1:]
+        blob = options.vector
+        name = options.vector[1:]
+        # A raw vector can begin with a dollar too. Its length tells it from a missing parameter.
         if blob.startswith(b"$"):
             if name not in options.parameters and len(blob) != field.vector.blob_bytes:
                 raise CommandError(f"No such parameter `{shown(name)}`")
             blob = options.parameters.get(name, blob)
-        count, fusion.metric = fusion.neighbors and fusion.vector_window, field.vector.metric
+        count = fusion.neighbors and fusion.vector_window
+        fusion.metric = field.vector.metric
         node = Similar(field.name, name, blob, count, options.radius, alias=DISTANCE)
         if field.vector.algorithm == b"HNSW":  # redisvl sends them for any field
             node.settings = options.vector_settings
@@ -85,10 +97,17 @@ class Hybrid(Aggregation):
         return total_after(self.stages, self.options.fusion.count)
 
     def _find(self) -> Found:
-        call, options, fusion = self.call, self.options, self.options.fusion
+        """Run both searches on this node, and return the union of their windows.
+
+        Each document has its text score and its distance, with NaN for a window that lacks it.
+        """
+        call = self.call
+        options = self.options
+        fusion = self.options.fusion
         texts = find_matches(call, self, options, True)
         vectors = find_matches(call, self._vectors, options, False)
-        scores, distances = np.full(len(texts.ids), texts.scores, np.float64), vectors.distances[DISTANCE]
+        scores = np.full(len(texts.ids), texts.scores, np.float64)
+        distances = vectors.distances[DISTANCE]
         best = first_by_number(-scores, texts.index.serials[texts.ids], fusion.window)
         nearest = first_by_number(distances, texts.index.serials[vectors.ids], fusion.vector_window)
         ids = np.sort(np.fromiter({*texts.ids[best].tolist(), *vectors.ids[nearest].tolist()}, np.int64))
@@ -98,6 +117,7 @@ class Hybrid(Aggregation):
         return Found(ids, given, texts.visibility)
 
     def rows(self) -> Stream:
+        """Yield the fused rows of all shards from the best on, through all stages."""
         fused = self.options.fusion.run(self._rounds(), self.budget)
         return run_stages(self.stages, Arrange().sorted(fused, self.budget), self.budget)
 
@@ -119,9 +139,12 @@ def _for_hybrid(node: Node, clause: str) -> Node:
 
 
 class _FusedPager(Pager):
+    """Replies in the form of FT.HYBRID."""
+
     _query: Hybrid
 
     def _results(self, call: Call, page: Page) -> Reply:
+        """Return a page's rows with the total count, any warning, and the time in milliseconds."""
         query = self._query
         return {
             b"total_results": query.total,
@@ -132,6 +155,7 @@ class _FusedPager(Pager):
 
 
 def ft_hybrid(call: Call, name: bytes, *words: bytes) -> Reply:
+    """Reply with the fused rows. With WITHCURSOR, return a cursor for each of the two rankings instead."""
     query = Hybrid(call, name, words)
     if query.options.cursor is None:
         return call.run_in_steps(_FusedPager(query).read(call))

@@ -23,10 +23,12 @@ _RUNS = rf"([{_HAN}]{{1,4096}})|([{_PUNCTUATION}]+)|([^{_HAN}{_PUNCTUATION}]+)"
 
 
 def is_segmented(language: bytes | None) -> bool:
+    """Return whether texts in this language are cut into words by jieba, which must be installed."""
     return language == CHINESE and library(CHINESE) is not None
 
 
 def occurs_in(text: bytes) -> bool:
+    """Return whether the text has a Chinese character or Chinese punctuation."""
     return re.search(f"[{_HAN}{_PUNCTUATION}]", text.decode(errors="surrogateescape")) is not None
 
 
@@ -50,8 +52,10 @@ def segmented(text: bytes) -> bytes:
 def marks_in(text: bytes, find: Callable[[bytes], list[marking_loops.Mark]]) -> list[marking_loops.Mark]:
     """Find marks in the segmented text, and return them with their places in the original."""
     parts = list(pieces(text))
-    ends, marks = list(accumulate(len(part) + 1 for part in parts)), []
+    ends = list(accumulate(len(part) + 1 for part in parts))
+    marks = []
     for start, end, position, term in find(BREAK.join(parts)):
+        # Each piece before this mark is followed by one `BREAK` that the original lacks.
         added = bisect_right(ends, start)
         marks.append((start - added, end - added, position, term))
     return marks

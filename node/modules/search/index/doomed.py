@@ -9,13 +9,18 @@ from shoal.plugin import KeyIndex, Value
 
 
 class Doomed(KeyIndex):
-    """A key leaves when it is written, so that a newer document stays. SWAPDB takes the list along."""
+    """The keys of one database that a drop has yet to delete.
+
+    A key leaves when it is written, so that a newer document stays. SWAPDB takes the list along.
+    """
 
     reads_existing_keys = False
 
     def __init__(self, drop: Drop) -> None:
-        self.prefixes, self.types = drop.prefixes, drop.types
+        self.prefixes = drop.prefixes
+        self.types = drop.types
         self.keys: dict[bytes, int] = {}
+        """The keys to delete. This is a copy of the dropped index's `ids`, whose values no longer matter."""
 
     def put(self, key: bytes, value: Value) -> None:
         self.keys.pop(key, None)
@@ -28,7 +33,8 @@ class Drop:
     """Creates the `Doomed` of each database, and identifies it."""
 
     def __init__(self, index: SearchIndex, permits: Callable[[bytes], bool] | None, began_ms: int) -> None:
-        self.prefixes, self.types = index.prefixes, index.types
+        self.prefixes = index.prefixes
+        self.types = index.types
         self.permits = permits
         """Tests the keys that the client may delete, unless it may delete all."""
         self.active_ms = began_ms

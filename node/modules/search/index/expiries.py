@@ -24,6 +24,8 @@ _TIME_BYTES = 8
 
 
 class Expiries:
+    """The expiry times of one index's fields: for each field that has had a TTL, an array by document id."""
+
     def __init__(self) -> None:
         self.counts: dict[bytes | None, int] = {}
         """By the field's name: in how many documents it has a TTL, if in any."""
@@ -31,15 +33,20 @@ class Expiries:
         self._capacity = self.memory = 0
 
     def put(self, id_: int, fields: Iterable[Field], value: Any) -> None:
-        """`value` is None for a document that is gone or has no such TTLs."""
+        """Record when each of a document's indexed fields expires, in place of the earlier times.
+
+        `value` is None for a document that is gone or has no such TTLs.
+        """
         times: dict[bytes | None, int] = {}
         if value is not None and (at := value.expiries.at):
             times = {field.name: at[field.path] for field in fields if field.path in at}
+            # Every field of the hash has a TTL, so the whole document can expire.
             if len(at) == len(value):
                 times[WHOLE] = max(times.values(), default=value.expiries.next_ms())
         for name in {*times, *self.counts}:
             if name not in self._times:
                 self._times[name] = np.full(self._capacity, _NEVER, np.int64)
+            # 1 if the field gains a TTL, -1 if it loses one, and otherwise 0.
             added = (name in times) - (self._times[name].item(id_) != _NEVER)
             self._times[name][id_] = times.get(name, _NEVER)
             self.memory += added * _TIME_BYTES
@@ -51,19 +58,22 @@ class Expiries:
         self._times = {name: grown(times, capacity, _NEVER) for name, times in self._times.items()}
 
     def ended(self, name: bytes | None, ids: Ids, now_ms: int) -> Mask:
+        """Return for each document whether this field has expired."""
         return self._times[name][ids] <= now_ms if name in self.counts else np.zeros(len(ids), np.bool_)
 
     def ended_between(self, ids: Ids, then_ms: int, now_ms: int) -> Mask:
-        """Which documents have lost any field in that time."""
+        """Return for each document whether any of its fields has expired between the two times."""
         mask = np.zeros(len(ids), np.bool_)
         for name in self.counts:
             mask |= self.ended(name, ids, now_ms) != self.ended(name, ids, then_ms)
         return mask
 
     def live_numbers(self, name: bytes, ids: Ids, now_ms: int, numbers: Vector) -> Any:
+        """Return the documents' numbers, with NaN where the field has expired."""
         return np.where(self.ended(name, ids, now_ms), np.nan, numbers) if name in self.counts else numbers
 
     def live_values(self, name: bytes, ids: Ids, now_ms: int, values: list[Any]) -> list[Any]:
+        """Return the documents' values, with None where the field has expired."""
         if name not in self.counts:
             return values
         pairs = zip(values, self.ended(name, ids, now_ms).tolist(), strict=True)

@@ -20,9 +20,13 @@ Neighbors: TypeAlias = tuple[Ids, Vector]
 ID_BITS = 32
 """A label is a document's id, with the number of the vector above it. A JSON path can lead to several."""
 
-_ROW_BYTES, _FURTHER_ROW_BYTES = 40, 90
+# The memory for a row apart from its vector, and the extra for one that is not its document's first.
+_ROW_BYTES = 40
+_FURTHER_ROW_BYTES = 90
 _MAX_SPARE_BYTES = 4 << 20
-_FEW_ROWS, _FEW_BYTES = 64, 64 << 10
+# Up to these sizes, computing each distance exactly is quicker than selecting by bounds first.
+_FEW_ROWS = 64
+_FEW_BYTES = 64 << 10
 _SCAN_BYTES = 32 << 20
 """How much is scanned between two checks of the timeout."""
 _GATHER_BYTES = 256 << 10
@@ -32,7 +36,11 @@ _unchecked_products = np.errstate(all="ignore")(_products)
 
 
 class Matrix:
-    """Each vector has a label. The rows are dense: the last one fills the place of one that is removed."""
+    """Stores vectors as the rows of one array, and finds those nearest to a query.
+
+    Each vector has a label. The rows are dense: the last one fills the place of one that is removed. A
+    distance is the squared Euclidean one, or else 1 minus the dot product.
+    """
 
     def __init__(
         self, dimensions: int, dtype: type[np.floating[Any]], is_euclidean: bool, is_normalized: bool = False
@@ -41,17 +49,21 @@ class Matrix:
         """Vectors of length 1 cannot overflow, and silencing numpy costs as much as a few products."""
         self._is_euclidean = is_euclidean
         self._suits_loops = dtype is np.float32 and not is_euclidean
+        """Whether `match_loops.nearest` can rank these vectors."""
         self._vectors = np.empty((0, dimensions), dtype)
         self._squares = np.empty(0, dtype)
+        """By row: the squared length of the vector, if the distance is Euclidean."""
         self._labels: Ids = np.empty(0, np.int64)
+        """By row."""
         self._count = self.memory = 0
         self._first_rows: Ids = np.empty(0, np.int64)
         """By id: the row of its first vector, or -1."""
         self._further_rows: dict[int, int] = {}
-        """By label."""
+        """By label: the rows of the vectors that are not their document's first."""
         self._one = np.ones((), dtype)  # numpy is slow to convert a number of Python
         self.row_bytes = dimensions * self._vectors.itemsize
         self._rounding = (dimensions + 4) * float(np.finfo(dtype).eps)
+        """A bound on the relative rounding error of a dot product."""
 
     def __len__(self) -> int:
         return self._count
@@ -60,10 +72,11 @@ class Matrix:
         return _ROW_BYTES + self.row_bytes + (_FURTHER_ROW_BYTES if label >> ID_BITS else 0)
 
     def grow(self, capacity: int) -> None:
-        """Allow the ids below this."""
+        """Make room for ids below `capacity`."""
         self._first_rows = grown(self._first_rows, capacity, -1)
 
     def add(self, label: int, vector: Vector) -> None:
+        """Append a vector as the last row."""
         row = self._count
         if row == len(self._labels):
             self._resize(row + self._spare_rows())
@@ -79,6 +92,7 @@ class Matrix:
 
     def _store(self, row: int, label: int, vector: Vector) -> None:
         self._labels[row] = label
+        # A document's first vector has the bare id as its label.
         (self._further_rows if label >> ID_BITS else self._first_rows)[label] = row
         self._write(row, vector)
 
@@ -88,11 +102,12 @@ class Matrix:
             self._squares[row] = _square(vector)
 
     def remove(self, label: int) -> int:
-        """Returns the row that it had."""
+        """Remove a vector, and move the last row into its place. Returns the row that it had."""
         if label >> ID_BITS:
             row = self._further_rows.pop(label)
         else:
-            row, self._first_rows[label] = self._first_rows.item(label), -1
+            row = self._first_rows.item(label)
+            self._first_rows[label] = -1
         last = self._count = self._count - 1
         self.memory -= self._bytes_for(label)
         if row != last:
@@ -105,7 +120,11 @@ class Matrix:
         return 4 + min(self._count // 8, _MAX_SPARE_BYTES // self.row_bytes)
 
     def _resize(self, rows: int) -> None:
-        """In place, so that the allocator can remap a large array instead of copying it. No view is kept."""
+        """Change the number of allocated rows.
+
+        This happens in place, so that the allocator can remap a large array instead of copying it. That is
+        safe because no view of the arrays is kept.
+        """
         for column in (self._vectors, self._squares, self._labels):
             column.resize((rows, *column.shape[1:]), refcheck=False)
 
@@ -117,7 +136,7 @@ class Matrix:
         return self._labels[rows]
 
     def first_rows(self, ids: Ids) -> Ids:
-        """Documents without a vector are left out."""
+        """Return the row of each document's first vector. Documents without a vector are left out."""
         if len(ids) <= FEW:
             rows: Ids = match_loops.first_rows(ids, self._first_rows)
             return rows
@@ -125,9 +144,12 @@ class Matrix:
         return rows[rows >= 0]
 
     def rows_of(self, labels: Ids) -> Ids:
+        """Return the row of each label."""
         if not self._further_rows:
             return self._first_rows[labels]
-        rows, is_further = self._first_rows.take(labels, mode="clip"), labels >> ID_BITS > 0
+        # Clipping gives the further labels some wrong row, which is then replaced.
+        rows = self._first_rows.take(labels, mode="clip")
+        is_further = labels >> ID_BITS > 0
         rows[is_further] = list(map(self._further_rows.__getitem__, labels[is_further].tolist()))
         return rows
 
@@ -141,8 +163,10 @@ class Matrix:
             return self.measured(query, np.arange(len(self)) if rows is None else rows, check)
         lowest, highest = self._bounds(query, rows, check)
         if not self._is_euclidean:  # the bounds are exact
+            # Row numbers break ties.
             near = first_by_number(lowest, np.arange(len(lowest)), count)
             return self._labels[near if rows is None else rows[near]], _without_nan(lowest[near])
+        # At least `count` rows are within this limit. So a row whose lower bound exceeds it is not needed.
         limit = np.partition(highest, count - 1)[count - 1] if count < len(highest) else np.inf
         near = (~(lowest > limit)).nonzero()[0]  # a bound that has overflowed is NaN
         return self.measured(query, near if rows is None else rows[near], check)
@@ -155,6 +179,7 @@ class Matrix:
 
     @np.errstate(all="ignore")
     def measured(self, query: Vector, rows: Ids, check: Callable[[], None]) -> Neighbors:
+        """Compute the exact distance of each of these rows, and return their labels from the nearest on."""
         if self._is_euclidean:
             distances = self._each(rows, _squared_distances, query, check)
         else:
@@ -174,7 +199,8 @@ class Matrix:
             distances = self._one - products
             return distances, distances
         squares = (self._squares[: len(self)] if rows is None else self._squares[rows]) + query.dot(query)
-        estimates, errors = squares - 2 * products, squares * self._rounding
+        estimates = squares - 2 * products
+        errors = squares * self._rounding
         return estimates - errors, estimates + errors
 
     def _each(
@@ -184,6 +210,7 @@ class Matrix:
         query: Vector,
         check: Callable[[], None],
     ) -> Vector:
+        """Return `compute(vectors, query)` for these rows or all. Checks the timeout between batches."""
         count = len(self) if rows is None else len(rows)
         step = 1 + (_SCAN_BYTES if rows is None else _GATHER_BYTES) // self.row_bytes
         if count <= step:
@@ -210,5 +237,5 @@ def _squared_distances(batch: Vector, query: Vector) -> Vector:
 
 
 def _without_nan(ordered: Vector) -> Vector:
-    """A product that has overflowed is infinitely far."""
+    """Replace each NaN in sorted distances by infinity. It comes from a product that has overflowed."""
     return np.fmin(ordered, np.inf) if len(ordered) and isnan(ordered.item(-1)) else ordered

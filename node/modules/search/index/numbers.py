@@ -21,7 +21,10 @@ _SEVERAL_BYTES = 40
 
 
 class Span(NamedTuple):
-    """A run of pairs. It is valid until the next change."""
+    """A run of sorted pairs, from `start` in the first chunk to before `stop` in the last.
+
+    It is valid until the next change.
+    """
 
     first_chunk: int
     start: int
@@ -30,18 +33,23 @@ class Span(NamedTuple):
 
 
 class SortedPairs(index_loops.PairChunks):
+    """Pairs of a number and a document's id, sorted for range queries."""
+
     def __init__(self) -> None:
         super().__init__(CHUNK_SIZE)
 
     def span(self, low: float, high: float) -> Span:
         """Find the pairs from `low` to `high`, both included. `low` must not be greater."""
-        first, last, chunks = self.chunk_of(low, -1), self.chunk_of(high, _BEYOND_IDS), self.number_chunks
+        first = self.chunk_of(low, -1)
+        last = self.chunk_of(high, _BEYOND_IDS)
+        chunks = self.number_chunks
         return Span(first, bisect_left(chunks[first], low), last, bisect_right(chunks[last], high))
 
     def count(self, span: Span) -> int:
         return sum(map(len, self.id_chunks[span.first_chunk : span.last_chunk])) - span.start + span.stop
 
     def ids(self, span: Span) -> Ids:
+        """Return the ids of a span's pairs. A document with several numbers can occur several times."""
         chunks = self.id_chunks[span.first_chunk : span.last_chunk + 1]
         chunks[-1] = chunks[-1][: span.stop]
         chunks[0] = chunks[0][span.start :]
@@ -49,6 +57,8 @@ class SortedPairs(index_loops.PairChunks):
 
 
 class NumericIndex:
+    """Finds documents by a range of numbers. It implements `Part`, which documents its methods."""
+
     def __init__(self, field: Field) -> None:
         self.field = field
         self.pairs = SortedPairs()
@@ -59,12 +69,14 @@ class NumericIndex:
         self.memory = 0
 
     def read(self, document: Document) -> tuple[float, ...] | None:
+        """Return the document's distinct numbers in this field, or None if it has none."""
         numbers = document.numbers(self.field)
         return tuple(dict.fromkeys(numbers)) if len(numbers) > 1 else numbers or None
 
     def put(self, id_: int, content: tuple[float, ...] | None) -> bool:
+        """Replace a document's numbers, or remove them with None. Returns whether they have changed."""
         first = self.firsts.item(id_)
-        old = None if first != first else self.several.get(id_) or (first,)
+        old = None if first != first else self.several.get(id_) or (first,)  # only NaN differs from itself
         if old == content:
             return False
         if old:
@@ -82,12 +94,14 @@ class NumericIndex:
         return True
 
     def containers(self) -> list[object]:
+        """Return the containers that may be too large to free at once."""
         return [self.several]
 
     def grow(self, capacity: int) -> None:
         self.firsts = grown(self.firsts, capacity, math.nan)
 
     def have_between(self, ids: Ids, low: float, high: float) -> Mask:
+        """Return for each document whether any of its numbers is from `low` to `high`, both included."""
         if len(ids) <= FEW:
             mask: Mask = match_loops.are_between(ids, self.firsts, low, high)
         else:
@@ -101,5 +115,6 @@ class NumericIndex:
 
 
 def _size(numbers: tuple[float, ...]) -> int:
+    """Estimate the bytes that a document's numbers take in the index."""
     count = len(numbers)
     return _PAIR_BYTES if count == 1 else count * _PAIR_BYTES + (count + 3) * _SEVERAL_BYTES

@@ -45,12 +45,16 @@ class Part(Protocol):
 
 
 def distinct(ids: Ids) -> Ids:
-    """The first call of `np.unique` would import `numpy.ma`, which can take all the time of a query."""
+    """Return the ids sorted, and without duplicates.
+
+    The first call of `np.unique` would import `numpy.ma`, which can take all the time of a query.
+    """
     ids = np.sort(ids)
     return np.concatenate((ids[:1], ids[1:][ids[1:] != ids[:-1]]))
 
 
 def grown(column: NDArray[Any], capacity: int, blank: float = 0) -> NDArray[Any]:
+    """Return a copy of the array with `capacity` elements, of which the new ones are `blank`."""
     longer = np.empty(capacity, column.dtype)
     if len(column):
         longer[: len(column)] = column
@@ -74,10 +78,11 @@ class SortValues:
         self._field = field
         self.keeps_case = is_json or b"UNF" in field.flags
         self._codes = np.empty(0, np.int32)
-        """By id. 0 stands for no value."""
+        """By id: the code of its string, which is a position in `_texts`. 0 stands for no value."""
         self._texts: list[bytes | None] = [None]
         """By code, like `_uses`."""
         self._uses = array("i", [0])
+        """By code: how many documents have the string."""
         self._code_of: dict[bytes, int] = {}
         self._free_codes = array("i")
         self.memory = 0
@@ -87,12 +92,14 @@ class SortValues:
         return len(self._code_of)
 
     def read(self, document: Document) -> bytes | None:
+        """Return the document's first string in this field, case-folded unless `keeps_case`."""
         strings = document.tags(self._field)
         if not strings:
             return None
         return strings[0] if self.keeps_case else folded(strings[0])
 
     def put(self, id_: int, content: bytes | None) -> bool:
+        """Replace a document's string, or remove it with None. Returns whether it has changed."""
         code = self._codes.item(id_)
         if (old := self._texts[code]) == content:
             return False
@@ -107,6 +114,7 @@ class SortValues:
         return True
 
     def _use(self, text: bytes) -> int:
+        """Count one more use of a string, and return its code. A new string gets a free code."""
         code = self._code_of.get(text)
         if code is None:
             if not self._free_codes:
@@ -131,8 +139,12 @@ class SortValues:
         return row_loops.picked(self._texts, self._codes[ids].tolist())
 
     def coded(self, ids: Ids) -> tuple[Ids, list[Any]]:
-        """Return the distinct results of `of`, after the position of each document's among them."""
+        """Return the result of `of` in dictionary encoding: positions in a list of the distinct strings.
+
+        The first result has the position for each document, and the second is that list.
+        """
         codes = self._codes[ids].astype(np.int64)
+        # Count the codes, unless there are more strings than documents. Then sorting the codes is less work.
         present = distinct(codes) if len(self._texts) > len(ids) else np.bincount(codes).nonzero()[0]
         places = np.empty(len(self._texts), np.int64)
         places[present] = np.arange(len(present))
@@ -149,9 +161,11 @@ class MissingValues:
         self.memory = 0
 
     def read(self, document: Document) -> bool:
+        """Return whether the document lacks the field."""
         return not document.has(self._path)
 
     def put(self, id_: int, content: bool | None) -> bool:
+        """Record whether a document lacks the field. None removes it. Returns whether that has changed."""
         if self.is_missing[id_] == bool(content):
             return False
         self.is_missing[id_] = bool(content)

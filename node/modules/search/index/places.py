@@ -36,13 +36,16 @@ Point = tuple[float, float]
 
 
 def parse_point(text: bytes) -> Point | None:
+    """Parse a longitude and a latitude. Returns None if they are malformed or out of range."""
     point = _coordinates(text)
     return point if point and is_on_earth(*point) else None
 
 
 def _coordinates(text: bytes) -> Point | None:
+    """Parse two numbers with a comma or a space between them, without checking their range."""
     longitude, _, latitude = text.partition(b"," if b"," in text else b" ")
-    x, y = to_number(longitude.strip()), to_number(latitude.strip())
+    x = to_number(longitude.strip())
+    y = to_number(latitude.strip())
     return (x, y) if x is not None and y is not None else None
 
 
@@ -51,8 +54,10 @@ def is_on_earth(longitude: float, latitude: float) -> bool:
 
 
 def meters_between(center: Point, longitudes: Any, latitudes: Any) -> Any:
-    """The haversine formula, for numbers or arrays."""
-    x, y, latitudes = math.radians(center[0]), math.radians(center[1]), np.radians(latitudes)
+    """Return the great-circle distance from the center, by the haversine formula, for numbers or arrays."""
+    x = math.radians(center[0])
+    y = math.radians(center[1])
+    latitudes = np.radians(latitudes)
     across = np.sin((np.radians(longitudes) - x) / 2) ** 2 * math.cos(y) * np.cos(latitudes)
     return 2 * EARTH_RADIUS * np.arcsin(np.sqrt(np.minimum(np.sin((latitudes - y) / 2) ** 2 + across, 1)))
 
@@ -62,11 +67,14 @@ def _band(latitude: float) -> int:
 
 
 def _sort_keys(points: bytes) -> set[float]:
+    """Return the key by which each of these packed points is sorted: its band, and then its longitude."""
     numbers = array("d", points)
     return {_band(y) * _BAND_WIDTH + x for x, y in zip(numbers[::2], numbers[1::2], strict=True)}
 
 
 class PlaceIndex:
+    """Finds the documents with a point inside a circle. It implements `Part`."""
+
     def __init__(self, field: Field) -> None:
         self._field = field
         self.pairs = SortedPairs()
@@ -75,6 +83,7 @@ class PlaceIndex:
         self.memory = 0
 
     def read(self, document: Document) -> bytes | None:
+        """Return the document's points as packed doubles, or None. Raises `IndexingError` for a bad one."""
         numbers = array("d")
         for text in document.strings(self._field):
             point = _coordinates(text)
@@ -86,6 +95,7 @@ class PlaceIndex:
         return numbers.tobytes() or None
 
     def put(self, id_: int, content: bytes | None) -> bool:
+        """Replace a document's points, or remove them with None. Returns whether they have changed."""
         old = self._points[id_]
         if old == content:
             return False
@@ -106,15 +116,19 @@ class PlaceIndex:
     def spans_around(self, center: Point, meters: float) -> Iterator[Span]:
         """Yield runs that together have every point of the circle."""
         x, y = center
+        # Half the height of the bounding box in degrees, with a margin for rounding.
         height = math.degrees(min(meters / EARTH_RADIUS, math.pi)) + 1e-9
-        lowest, highest = _band(y - height), _band(y + height)
+        lowest = _band(y - height)
+        highest = _band(y + height)
         if highest - lowest > _MAX_BANDS:
             yield self.pairs.span(lowest * _BAND_WIDTH - 180, highest * _BAND_WIDTH + 180)
             return
+        # A degree of longitude is shortest at the side of the box that is nearer to a pole.
         width = height / math.cos(math.radians(abs(y) + height))
         for band in range(lowest, highest + 1):
             for middle in (x - 360, x, x + 360):  # a box can cross the date line
-                west, east = max(middle - width, -180), min(middle + width, 180)
+                west = max(middle - width, -180)
+                east = min(middle + width, 180)
                 if west <= east:
                     yield self.pairs.span(band * _BAND_WIDTH + west, band * _BAND_WIDTH + east)
 
@@ -122,8 +136,10 @@ class PlaceIndex:
         return distinct(np.concatenate([NO_IDS, *map(self.pairs.ids, spans)]))
 
     def are_within(self, ids: Ids, center: Point, meters: float) -> Mask:
+        """Return for each document whether any of its points is at most `meters` from the center."""
         packed = [self._points[id_] or b"" for id_ in ids.tolist()]
         numbers = np.frombuffer(b"".join(packed), np.float64)
+        # For each point, the position of its document in `ids`.
         owners = np.arange(len(ids)).repeat(np.fromiter(map(len, packed), np.int64) // _POINT_BYTES)
         mask = np.zeros(len(ids), np.bool_)
         mask[owners[meters_between(center, numbers[::2], numbers[1::2]) <= meters]] = True

@@ -26,6 +26,8 @@ _ARRAY_BYTES = 90
 
 
 class Postings(index_loops.EntryLists):
+    """The posting list of each term, and all terms in sorted order for prefix and pattern searches."""
+
     def __init__(self, shift: int) -> None:
         super().__init__(shift, CHUNK_SIZE)
         self.terms: SortedList[bytes] = SortedList()
@@ -38,13 +40,15 @@ class Postings(index_loops.EntryLists):
         return self._term_bytes + self.long_lists * _ARRAY_BYTES + self.entry_count * _ENTRY_BYTES
 
     def term_changed(self, term: bytes, sign: int) -> None:
+        """Add a term to the sorted `terms` if `sign` is positive, and otherwise remove it."""
         (self.terms.add if sign > 0 else self.terms.remove)(term)
+        # Tell each paused query of a new term.
         for new in self.new_terms.values() if sign > 0 else ():
             new.append(term)
         self._term_bytes += sign * (_TERM_BYTES + len(term))
 
     def packed(self, term: bytes) -> bytes:
-        """Return the entries of a term that the index has."""
+        """Return the entries of a term that the index has, as the bytes of 64-bit integers."""
         found = self.lists[term]
         if isinstance(found, index_loops.Chunks):
             return b"".join(found.arrays)
@@ -54,13 +58,21 @@ class Postings(index_loops.EntryLists):
         return np.frombuffer(self.packed(term), np.int64)
 
     def entries_at(self, term: bytes, ids: Ids) -> Ids:
-        """Return the entry for each id. Where there is none, the result has another document's."""
-        found, lowest = self.lists[term], ids << self.shift if self.shift else ids
+        """Return a term's entry for each id.
+
+        Where a document lacks the term, the result has another document's entry, so the caller must compare
+        the ids.
+        """
+        found = self.lists[term]
+        lowest = ids << self.shift if self.shift else ids
         if not len(ids):
             return NO_IDS
         if isinstance(found, index_loops.Chunks) and len(ids) < len(found.arrays):
-            numbers = {bisect_left(found.bounds, each) for each in lowest.tolist()}
-            entries = np.frombuffer(b"".join([found.arrays[number] for number in sorted(numbers)]), np.int64)
+            # With so few ids, copy only the chunks that can have their entries.
+            chunk_numbers = {bisect_left(found.bounds, each) for each in lowest.tolist()}
+            entries = np.frombuffer(
+                b"".join([found.arrays[number] for number in sorted(chunk_numbers)]), np.int64
+            )
         else:
             entries = self.entries(term)
         return entries.take(entries.searchsorted(lowest), mode="clip")

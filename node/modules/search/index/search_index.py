@@ -40,11 +40,15 @@ from shoal.plugin import Budget, CommandError, HashValue, KeyIndex, Value, key_s
 _DOCUMENT_BYTES = BYTES_OVERHEAD + 110
 MAX_WORK_AT_ONCE = 256 << 10
 """In bytes of text, or what takes as long to index."""
-_FIELD_WORK, _VECTOR_BYTES_PER_WORK = 16, 32
+_FIELD_WORK = 16
+"""What each field adds to the work, however short it is."""
+_VECTOR_BYTES_PER_WORK = 32
 
 
 @dataclass
 class Failures:
+    """How many documents could not be indexed, and the latest of them, for FT.INFO."""
+
     count: int = 0
     last_reason: bytes = b"N/A"
     last_key: bytes = b"N/A"
@@ -54,16 +58,19 @@ class Scores:
     """The score of each document, from SCORE_FIELD."""
 
     def __init__(self, path: bytes, default: float) -> None:
-        self._path, self._default = path, default
+        self._path = path
+        self._default = default
         self.values: Numbers = np.empty(0, np.float64)
         self.memory = 0
 
     def read(self, document: Document) -> float:
+        """Return the document's own score, or the default if that is missing, not a number or huge."""
         score = document.first(self._path)
         score = to_number(score) if isinstance(score, bytes) else score
         return score if score is not None and abs(score) < 1e30 else self._default
 
     def put(self, id_: int, content: float | None) -> bool:
+        """Store a score. That never counts as a change, because no match depends on it."""
         self.values[id_] = content or 0
         return False
 
@@ -72,6 +79,7 @@ class Scores:
 
 
 def _work_for(value: object, field: Field) -> int:
+    """Estimate the work of indexing one field of a document, in the unit of `MAX_WORK_AT_ONCE`."""
     try:
         size = len(as_document(value).text(field.path, True) or b"")
     except CommandError:  # the path has exceeded its own limit
@@ -80,10 +88,14 @@ def _work_for(value: object, field: Field) -> int:
 
 
 class SearchIndex(KeyIndex):
+    """The index of one definition in one database. The keyspace reports each write to `put` or `remove`."""
+
     fills_in_background = True
 
     def __init__(self, definition: Definition, backlog: Backlog, synonyms: Synonyms) -> None:
-        self.definition, self._backlog, self.synonyms = definition, backlog, synonyms
+        self.definition = definition
+        self._backlog = backlog
+        self.synonyms = synonyms
         self.prefixes = definition.prefixes
         self.types = (json.Document,) if definition.is_json else (HashValue,)
         self.reads_existing_keys = b"SKIPINITIALSCAN" not in definition.options
@@ -93,6 +105,7 @@ class SearchIndex(KeyIndex):
         self.uses: defaultdict[int, int] = defaultdict(int)
         """The number of queries in each dialect."""
         self.writes = 0
+        """How often a document has been added or changed. It is the source of `serials`."""
         self.is_first_build = False
         """Whether a client of this node has started its scan, and so expects partial results meanwhile."""
         self.readers: list[Callable[[int, bytes], None]] = []
@@ -102,6 +115,7 @@ class SearchIndex(KeyIndex):
         self._clear()
 
     def _clear(self) -> None:
+        """Replace all structures by empty ones."""
         definition = self.definition
         self.ids: dict[bytes, int] = {}
         self.keys: list[bytes] = []
@@ -115,6 +129,7 @@ class SearchIndex(KeyIndex):
         self.late_synonyms: dict[bytes, dict[bytes, int]] = {}
         """By group and word, for SKIPINITIALSCAN: the last serial for which the word is not in the group."""
         self._last_skipped = 0
+        """The value of `writes` at the last `skip_documents`."""
         self.expiries = Expiries()
         self.text = TextIndex(definition)
         self.tags: dict[bytes, TagIndex] = {}
@@ -140,8 +155,10 @@ class SearchIndex(KeyIndex):
         self._add_fields(added)
 
     def _add_fields(self, fields: tuple[Field, ...]) -> None:
+        """Create the parts that these fields need, and rebuild the list of all parts."""
         for field in fields:
-            name, is_searched = field.name, b"NOINDEX" not in field.flags
+            name = field.name
+            is_searched = b"NOINDEX" not in field.flags
             if field.kind == TEXT and is_searched:
                 self.text.add_field(field)
             elif field.kind == TAG and is_searched:
@@ -175,7 +192,9 @@ class SearchIndex(KeyIndex):
         self._last_skipped = self.writes
 
     def is_quick_to_fill(self, items: Iterable[tuple[bytes, Value | None]]) -> bool:
-        work, definition = 0, self.definition
+        """Return whether indexing these keys would take at most `MAX_WORK_AT_ONCE`."""
+        work = 0
+        definition = self.definition
         for key, value in items:
             if not (key.startswith(definition.prefixes) and isinstance(value, self.types or ())):
                 continue
@@ -188,6 +207,11 @@ class SearchIndex(KeyIndex):
         return work <= MAX_WORK_AT_ONCE
 
     def put(self, key: bytes, value: Value) -> None:
+        """Index a document that was written, and notify the queries in progress.
+
+        A document that fails the index's FILTER, or has an invalid value, is removed instead. One whose
+        indexed content has changed gets a new serial.
+        """
         document = as_document(value)
         if self._filter is not None and not self._passes_filter(key, document):
             return self.remove(key)
@@ -207,6 +231,7 @@ class SearchIndex(KeyIndex):
         has_ttls = getattr(value, "expiries", None) is not None
         if has_ttls or self.expiries.counts:
             self.expiries.put(id_, self.definition.fields, value if has_ttls else None)
+        # A new serial also lets the synonyms that have skipped this document apply to it.
         if has_changed or (self.late_synonyms and self.serials[id_] <= self._last_skipped):
             self.writes += 1
             self.serials[id_] = self.writes
@@ -218,6 +243,7 @@ class SearchIndex(KeyIndex):
         return None
 
     def remove(self, key: bytes) -> None:
+        """Remove a document if the index has it, and free its id. After the last one, all memory is freed."""
         id_ = self.ids.pop(key, None)
         if id_ is None:
             return
@@ -230,7 +256,8 @@ class SearchIndex(KeyIndex):
             part.put(id_, None)
         if self.expiries.counts:
             self.expiries.put(id_, (), None)
-        self.keys[id_], self.serials[id_] = b"", 0
+        self.keys[id_] = b""
+        self.serials[id_] = 0
         self._free_ids.append(id_)
         self.key_bytes -= _DOCUMENT_BYTES + len(key)
 
@@ -241,6 +268,7 @@ class SearchIndex(KeyIndex):
         return total
 
     def pieces(self) -> list[object]:
+        """Return the contents of a dropped index, so that they can be freed a little at a time."""
         large: list[object] = [self.ids, self.keys, *self.text.containers()]
         for parts in (self.tags, self.numbers, self.places, self.shapes, self.sort_values):
             large += [each for part in parts.values() for each in part.containers()]
@@ -250,23 +278,28 @@ class SearchIndex(KeyIndex):
         return self.serials.nonzero()[0]
 
     def _new_id(self, key: bytes) -> int:
+        """Assign a free id to a key. If there is none, all arrays grow by an eighth."""
         if not self._free_ids:
             used = len(self.keys)
             self._grow(used + used // 8 + 16)
             self._free_ids.extend(range(len(self.keys) - 1, used - 1, -1))
         id_ = self.ids[key] = self._free_ids.pop()
-        self.keys[id_], self.slots[id_] = key, key_slot(key)
+        self.keys[id_] = key
+        self.slots[id_] = key_slot(key)
         self.key_bytes += _DOCUMENT_BYTES + len(key)
         return id_
 
     def _grow(self, capacity: int) -> None:
+        """Make room for ids below `capacity` in all arrays and parts."""
         grow_list(self.keys, capacity)
         self.expiries.grow(capacity)
-        self.serials, self.slots = grown(self.serials, capacity), grown(self.slots, capacity)
+        self.serials = grown(self.serials, capacity)
+        self.slots = grown(self.slots, capacity)
         for part in self._parts:
             part.grow(capacity)
 
     def _passes_filter(self, key: bytes, document: Document) -> bool:
+        """Evaluate the index's FILTER expression for a document. An error counts as false."""
         assert self._filter is not None
         row = {}
         for name in self._filter.names:
@@ -278,7 +311,9 @@ class SearchIndex(KeyIndex):
             return False
 
     def _note_failure(self, key: bytes, error: Exception) -> None:
+        """Count a document that could not be indexed: for the whole index, and for its field if known."""
         for name in (None, error.field.name) if isinstance(error, IndexingError) else (None,):
             failures = self.failures.setdefault(name, Failures())
             failures.count += 1
-            failures.last_reason, failures.last_key = str(error).encode(), key
+            failures.last_reason = str(error).encode()
+            failures.last_key = key

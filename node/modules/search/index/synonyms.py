@@ -10,7 +10,8 @@ from xxhash import xxh3_64_intdigest
 
 _BUCKETS = 64
 _DIGESTS = Struct(f"<{_BUCKETS}Q")
-_PAIR_BYTES, _NAME_BYTES = 110, 250
+_PAIR_BYTES = 110
+_NAME_BYTES = 250
 
 
 class Synonyms:
@@ -20,24 +21,28 @@ class Synonyms:
         self.clear()
 
     def clear(self) -> None:
+        """Remove all synonyms."""
         self.groups_of: dict[bytes, dict[bytes, None]] = {}
         self.words_of: dict[bytes, dict[bytes, None]] = {}
         self.count = self.memory = 0
         self._buckets: dict[int, list[bytes]] = {}
         """Alternating groups and words, by the hash of the pair."""
         self._digests = array("Q", [0] * _BUCKETS)
+        """By bucket: the XOR of the hashes of its pairs. Shards compare these to find what they lack."""
 
     def add(self, group: bytes, words: Iterable[bytes]) -> list[bytes]:
-        """Returns the new words."""
-        seed, new = xxh3_64_intdigest(group), self.new_among(group, words)
+        """Add words to a group. Returns those that were not in it yet."""
+        seed = xxh3_64_intdigest(group)
+        new = self.new_among(group, words)
         for word in new:
             new_names = (word not in self.groups_of) + (group not in self.words_of)
+            # The pair goes into both directions of the mapping.
             self.groups_of.setdefault(word, {})[group] = self.words_of.setdefault(group, {})[word] = None
             self.count += 1
             self.memory += _PAIR_BYTES + len(word) + len(group) + new_names * _NAME_BYTES
-            number = xxh3_64_intdigest(word, seed)
-            self._buckets.setdefault(number % _BUCKETS, []).extend((group, word))
-            self._digests[number % _BUCKETS] ^= number
+            pair_hash = xxh3_64_intdigest(word, seed)
+            self._buckets.setdefault(pair_hash % _BUCKETS, []).extend((group, word))
+            self._digests[pair_hash % _BUCKETS] ^= pair_hash
         return new
 
     def new_among(self, group: bytes, words: Iterable[bytes]) -> list[bytes]:
@@ -59,5 +64,6 @@ class Synonyms:
 
 
 def update_command(index: bytes, group: bytes, words: list[bytes]) -> tuple[bytes, ...]:
+    """Return the FT.SYNUPDATE command that adds these words to a group."""
     option = [b"SKIPINITIALSCAN"] if words[0] == b"skipinitialscan" else []  # or the word would be the option
     return b"FT.SYNUPDATE", index, group, *option, *words

@@ -13,12 +13,15 @@ Tags = bytes | tuple[bytes, ...]
 
 
 class TagIndex:
+    """Finds documents by their tags. It implements `Part`."""
+
     def __init__(self, field: Field) -> None:
         self.field = field
         self.keeps_case = b"CASESENSITIVE" in field.flags
         self._keeps_empty = b"INDEXEMPTY" in field.flags
         self.postings = Postings(shift=0)
         self._tags: list[Tags | None] = []
+        """By id: its tags, which tell the entries to remove when it changes."""
         self._tag_bytes = 0
         self.memory = 0
 
@@ -27,6 +30,7 @@ class TagIndex:
         return word_loops.distinct_tags(texts, self.field.separator, self.keeps_case, self._keeps_empty)
 
     def put(self, id_: int, content: Tags | None) -> bool:
+        """Replace a document's tags, or remove them with None. Returns whether they have changed."""
         old = self._tags[id_]
         if old == content:
             return False

@@ -14,15 +14,19 @@ MIN_STEMMED_LENGTH = 4
 STEM_MARK = b"\2"
 """Starts a stem in the index. No word has a control character, so a stem is never taken for one."""
 SOUND_MARK = b"\4"
+"""Starts a phonetic code in the index."""
 
-_MIN_SOUNDED_LENGTH, _MAX_SOUNDED_LENGTH, _SOUND_LENGTH = 3, 64, 4
+_MIN_SOUNDED_LENGTH = 3
+_MAX_SOUNDED_LENGTH = 64
+_SOUND_LENGTH = 4
 _MAX_STEMMED_LENGTH = 64
 _CACHED_STEMS = 50_000
 _ESCAPED_PUNCTUATION = re.compile(rb"\\([\s!-/:-@\[-`{-~])")
 _TO_ASCII = bytes(byte if 0 < byte < 128 else ord("?") for byte in range(256))
 _BACKSLASH = ord("\\")
 
-lowered, split_words = word_loops.lowered, word_loops.split_words
+lowered = word_loops.lowered
+split_words = word_loops.split_words
 
 
 def folded(text: bytes) -> bytes:
@@ -33,7 +37,7 @@ def folded(text: bytes) -> bytes:
 
 
 def is_word(term: bytes) -> bool:
-    """Other terms, such as stems, start with a control character."""
+    """Return whether a term is a word. Other terms, such as stems, start with a control character."""
     return term >= b" "
 
 
@@ -50,6 +54,7 @@ class Stems(dict[bytes, bytes]):
         self._snowball = Stemmer.Stemmer(name, 0) if name in Stemmer.algorithms() else None
 
     def stem(self, word: bytes) -> bytes:
+        """Return the word's Snowball stem, or the word itself if it cannot be stemmed."""
         if self._snowball is None or len(word) > _MAX_STEMMED_LENGTH:
             return word
         try:
@@ -58,6 +63,7 @@ class Stems(dict[bytes, bytes]):
             return word
 
     def __missing__(self, word: bytes) -> bytes:
+        """Compute and cache the term of a word's stem. A full cache is emptied first."""
         if len(word) > _MAX_STEMMED_LENGTH:
             return b""
         if len(self) >= _CACHED_STEMS:
@@ -82,4 +88,5 @@ def _sound_term(word: bytes) -> bytes:
 
 
 def indexed_sound(word: bytes) -> bytes:
+    """Return the term of the sound under which a word is indexed, or nothing if the word is too short."""
     return sound_term(word) if len(word) >= _MIN_SOUNDED_LENGTH else b""

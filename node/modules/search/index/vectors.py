@@ -34,7 +34,10 @@ _ROWS_PER_CANDIDATE = 40
 
 
 def to_vector(options: VectorOptions, source: bytes | list[Any]) -> Vector | None:
-    """Convert a blob or JSON array of the right size. Returns None if an element is infinite or NaN."""
+    """Convert a blob or JSON array of the right size. Returns None if an element is infinite or NaN.
+
+    For the metric COSINE, the vector is scaled to a length of 1.
+    """
     vector: Vector | None = None
     if options.element == _USUAL_ELEMENT and type(source) is bytes and options.dimensions <= 4 * FEW:
         vector = match_loops.vector_of(source, options.metric == b"COSINE")
@@ -43,11 +46,13 @@ def to_vector(options: VectorOptions, source: bytes | list[Any]) -> Vector | Non
 
 @np.errstate(all="ignore")
 def _any_vector(options: VectorOptions, source: bytes | list[Any]) -> Vector | None:
+    """Do the work of `to_vector` with numpy, for any type of element and any magnitude."""
     dtype = np.float64 if options.element == b"FLOAT64" else np.float32
     vector: Vector
     if isinstance(source, list):
         vector = np.array(source, dtype)
     elif options.element == b"BFLOAT16":
+        # A bfloat16 is the upper half of a float32.
         vector = (np.frombuffer(source, "<u2").astype(np.uint32) << 16).view(np.float32)
     else:
         vector = np.frombuffer(source, _ELEMENTS[options.element]).astype(dtype)
@@ -57,12 +62,14 @@ def _any_vector(options: VectorOptions, source: bytes | list[Any]) -> Vector | N
     if match_loops.MIN_SQUARE < square < match_loops.MAX_SQUARE:
         vector /= math.sqrt(square)
         return vector
+    # The squared length is out of range. Unless an element is not finite, scale the vector and try again.
     if not (largest := np.abs(vector).max()) < math.inf:
         return None
     return _any_vector(options, (vector / largest).tolist()) if largest else vector
 
 
 def _for_graph(options: VectorOptions, vector: Vector) -> Vector:
+    """Clamp the elements to `_MAX_IN_GRAPH`. A vector for COSINE has a length of 1, and needs no limit."""
     return (
         vector
         if options.metric == b"COSINE"
@@ -71,17 +78,21 @@ def _for_graph(options: VectorOptions, vector: Vector) -> Vector:
 
 
 def _new_graph(options: VectorOptions, matrix: Matrix) -> Graph:
-    """Vectors of length 1 need no more than half precision to find candidates."""
-    metric, element = (
-        "l2sq" if options.metric == b"L2" else "ip",
-        "f16" if options.metric == b"COSINE" else "f32",
-    )
+    """Create an empty HNSW graph that reads its vectors from the matrix.
+
+    Vectors of length 1 need no more than half precision to find candidates.
+    """
+    metric = "l2sq" if options.metric == b"L2" else "ip"
+    element = "f16" if options.metric == b"COSINE" else "f32"
     shape = Shape(options.dimensions, metric, element, options.links, options.ef_construction)
     return Graph(shape, lambda row: _for_graph(options, matrix.vector_at(row)))
 
 
 class VectorIndex:
-    """A distance that overflows is infinite, without a warning."""
+    """Finds the documents whose vectors are nearest to a query's. It implements `Part`.
+
+    A distance that overflows is infinite, without a warning.
+    """
 
     def __init__(self, field: Field, options: VectorOptions) -> None:
         self._field = field
@@ -111,12 +122,14 @@ class VectorIndex:
         return rows if self.graph is None else rows + self.graph.memory
 
     def read(self, document: Document) -> list[Vector] | None:
+        """Return the document's vectors in this field, or None if it has none."""
         sources = document.vectors(self._field)
         return (
             [self._converted(sources[0])] if len(sources) == 1 else [*map(self._converted, sources)] or None
         )
 
     def _converted(self, source: bytes | list[Any]) -> Vector:
+        """Convert a blob or a JSON array. Raises `IndexingError` for a wrong size or a wrong element."""
         options = self.options
         if isinstance(source, list) and len(source) != options.dimensions:
             reason = f"Invalid vector length. Expected {options.dimensions}, got {len(source)}"
@@ -129,13 +142,18 @@ class VectorIndex:
         raise IndexingError(self._field, reason)
 
     def put(self, id_: int, content: Sequence[Vector] | None) -> bool:
+        """Replace a document's vectors, or remove them with None. Returns whether they have changed."""
         buffers: Any = content  # before Python 3.12, the stubs of numpy do not say that an array is one
+        # The lowest bit is set because 0 stands for no vectors.
         fingerprint = xxh3_64_intdigest(b"".join(buffers)) | 1 if content else 0
         if self._fingerprints[id_] == fingerprint:
             return False
-        matrix, graph = self._matrix, self.graph
+        matrix = self._matrix
+        graph = self.graph
+        # The usual update, of one vector by one, keeps its row.
         if content and len(content) == 1 == self._counts.item(id_):
-            row, self._fingerprints[id_] = matrix.replace(id_, content[0]), fingerprint
+            row = matrix.replace(id_, content[0])
+            self._fingerprints[id_] = fingerprint
             if graph is not None:
                 graph.forget(row)
                 graph.link(row, self.options.ef_construction)
@@ -150,7 +168,8 @@ class VectorIndex:
                 graph.append()
         if graph is not None and content:  # the timer links a document's other vectors
             graph.link(len(matrix) - 1, self.options.ef_construction)
-        self._fingerprints[id_], self._counts[id_] = fingerprint, len(content or ())
+        self._fingerprints[id_] = fingerprint
+        self._counts[id_] = len(content or ())
         self._has_several |= len(content or ()) > 1
         return True
 
@@ -174,13 +193,16 @@ class VectorIndex:
         """
         matrix = self._matrix
         eligible = len(matrix) if among is None else len(among)
-        wanted, rows = count, None
+        wanted = count
+        rows = None
         while True:
             candidates = None
             if self.graph is not None:
+                # A filter drops candidates, so ask for more in proportion, and double that.
                 proposed = wanted if among is None else 2 * wanted * len(matrix) // max(eligible, 1)
                 candidates = self._candidates(query, max(effort, proposed), wanted, eligible)
             if candidates is not None:
+                # The graph cannot propose rows that it has not linked yet, so those are scanned.
                 unlinked = self._among(self._unlinked(), among)
                 candidates = self._among(candidates, among)[: 2 * wanted]
                 if len(unlinked) and len(candidates) >= wanted:  # with fewer, far rows would fill up
@@ -201,7 +223,8 @@ class VectorIndex:
             ids, distances = _by_document(found) if self._has_several else found
             if accept is not None:
                 mask = accept(ids)
-                ids, distances = ids[mask], distances[mask]
+                ids = ids[mask]
+                distances = distances[mask]
             if len(ids) > count:
                 return ids[:count], distances[:count]
             if len(ids) == count or has_all:
@@ -211,8 +234,13 @@ class VectorIndex:
 
     @np.errstate(all="ignore")
     def within(self, query: Vector, radius: float, check: Callable[[], None]) -> Neighbors:
-        """Return the documents within a radius. The graph is asked until half its candidates lie outside."""
-        matrix, proposed = self._matrix, max(self.options.ef_runtime, 32)
+        """Return the documents within a radius, from the nearest on.
+
+        The graph is asked for ever more candidates, until half of them lie outside. Without a graph, or once
+        that would cost more than a scan, all rows are scanned.
+        """
+        matrix = self._matrix
+        proposed = max(self.options.ef_runtime, 32)
         while (rows := self._candidates(query, proposed, proposed, len(matrix))) is not None:
             found = matrix.measured(query, rows, check)
             if len(rows) >= proposed and found[1].item(proposed // 2) > radius:
@@ -228,10 +256,12 @@ class VectorIndex:
         return ids[inside], distances[inside]
 
     def _candidates(self, query: Vector, count: int, needed: int, eligible: int) -> Rows | None:
-        """Ask the graph, unless it costs less to scan the `eligible` rows."""
+        """Ask the graph for `count` candidates. Returns None if it is better to scan the `eligible` rows."""
         graph = self.graph
         if graph is None or count > graph.max_candidates:
             return None
+        # Compare the costs. A search of the graph counts for at least 25 candidates, and for more while the
+        # graph is only partly linked.
         if max(count, 25) * _ROWS_PER_CANDIDATE * graph.size >= eligible * graph.linked:
             return None
         return graph.candidates(_for_graph(self.options, query), count, needed)
@@ -241,6 +271,7 @@ class VectorIndex:
         return self.graph.unlinked()
 
     def _among(self, rows: Rows, ids: Ids | None) -> Rows:
+        """Keep the rows that belong to these documents. None stands for all documents."""
         if ids is None or not len(rows):
             return rows
         is_eligible = np.zeros(len(self._counts), np.bool_)
@@ -248,7 +279,9 @@ class VectorIndex:
         return rows.compress(is_eligible[self._matrix.labels_at(rows) & _ID_MASK])
 
     def _labels_of(self, ids: Ids) -> Ids:
+        """Return the labels of all vectors of these documents."""
         counts = self._counts[ids]
+        # For each vector, its number within its document: 0, 1, ... for each id in turn.
         numbers = np.arange(counts.sum()) - (counts.cumsum() - counts).repeat(counts)
         labels: Ids = ids.repeat(counts) | numbers << ID_BITS
         return labels

@@ -21,7 +21,7 @@ _TOO_FEW_POINTS = "invalid geometry: Geometry has too few points"
 
 
 class ShapeError(Exception):
-    pass
+    """The text is not a valid shape. The message becomes part of an error reply."""
 
 
 def read_rings(text: bytes) -> list[Ring]:
@@ -30,7 +30,8 @@ def read_rings(text: bytes) -> list[Ring]:
         raise ShapeError("unknown geometry type")
     if len(text) > MAX_TEXT_BYTES:
         raise ShapeError(f"the text is longer than {MAX_TEXT_BYTES} bytes")
-    reader, kind = _Reader(text), b"POINT" if text.startswith(b"POI") else b"POLYGON"
+    reader = _Reader(text)
+    kind = b"POINT" if text.startswith(b"POI") else b"POLYGON"
     if not reader.skip(kind):
         raise ShapeError(f"Should start with '{kind.decode()}'' in ({shown(text)})")
     if reader.skip(b"EMPTY"):
@@ -46,8 +47,11 @@ def read_rings(text: bytes) -> list[Ring]:
 
 
 class _Reader:
+    """Reads well-known text token by token."""
+
     def __init__(self, text: bytes) -> None:
-        self._text, self._points = text, 0
+        self._text = text
+        self._points = 0
         spaced = text.replace(b"(", b" ( ").replace(b")", b" ) ").replace(b",", b" , ")
         self._tokens = [b"", *reversed(spaced.split())]
         """The next one is last. An empty one marks the end."""
@@ -57,6 +61,7 @@ class _Reader:
         return ShapeError(f"{reason}{place} in '{shown(self._text)}'")
 
     def skip(self, token: bytes) -> bool:
+        """Move past the next token if it is this one, and return whether it was."""
         if is_next := self._tokens[-1] == token:
             del self._tokens[-1]
         return is_next
@@ -66,6 +71,7 @@ class _Reader:
             raise self.error(f"Expected '{token.decode()}'")
 
     def rings(self) -> list[Ring]:
+        """Read the rings of a polygon, up to its closing parenthesis."""
         rings = []
         while self._tokens[-1] not in (b")", b""):
             rings.append(self._ring())
@@ -73,6 +79,7 @@ class _Reader:
         return rings
 
     def _ring(self) -> Ring:
+        """Read a ring in parentheses. Drops consecutive duplicates, and a last point equal to the first."""
         self.expect(b"(")
         ring: Ring = []
         while self._tokens[-1] not in (b")", b""):
@@ -94,6 +101,7 @@ class _Reader:
         return self._coordinate(), self._coordinate()
 
     def _coordinate(self) -> float:
+        """Read one number. The errors are worded as in Redis."""
         number = to_number(self._tokens[-1])
         if number is None:
             raise self.error("bad lexical cast: source type value could not be interpreted as target")

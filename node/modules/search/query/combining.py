@@ -24,7 +24,11 @@ _NO_MATCH = -1.0
 
 
 class Combination(Step):
-    """Gives what `whole` gives. Without `add`, it is an intersection, whose smallest operand comes first."""
+    """A union or intersection that gives what `whole` gives, but can pause between its operands.
+
+    `operands` has a function that plans each. Without `add`, it is an intersection, whose smallest operand
+    comes first. `subject` identifies it in all attempts at the query.
+    """
 
     def __init__(
         self,
@@ -35,8 +39,13 @@ class Combination(Step):
         progress: Progress,
         subject: Hashable,
     ) -> None:
-        self._whole, self._operands, self._add, self.estimate = whole, operands, add, whole.estimate
-        self._index, self._progress, self._subject = index, progress, subject
+        self._whole = whole
+        self._operands = operands
+        self._add = add
+        self.estimate = whole.estimate
+        self._index = index
+        self._progress = progress
+        self._subject = subject
 
     def find(self) -> Found:
         ids = self._index.all_ids()
@@ -48,6 +57,10 @@ class Combination(Step):
         return self._noted(ids) if is_long else self._whole.test(ids)
 
     def _noted(self, ids: Ids) -> Tested:
+        """Return which documents match and their scores, from the notes that the operands have left.
+
+        A document that has changed since, or in which a field has expired, is tested by `whole` instead.
+        """
         notes = self._progress.noted(self._subject, self._index, self._tasks)
         scores = notes.results.take(ids, mode="clip")
         is_stale = ~notes.unchanged(ids) | self._index.expiries.ended_between(
@@ -58,17 +71,21 @@ class Combination(Step):
         return scores != _NO_MATCH, scores
 
     def _tasks(self, notes: Notes) -> Iterator[Callable[[], None]]:
+        """Reset the notes to no matches, and yield a task for each operand that merges it into them."""
         notes.results = np.full(len(notes.results), _NO_MATCH)
         for number, plan in enumerate(self._operands):
             yield partial(self._narrow if number and self._add is None else self._widen, notes, plan)
 
     def _widen(self, notes: Notes, plan: Callable[[], Step]) -> None:
+        """Add an operand's matches and scores to the notes. Ids that are newer than those are left out."""
         ids, scores = plan().find()
         is_known = ids < len(notes.results)
-        ids, scores = ids[is_known], picked(scores, is_known)
+        ids = ids[is_known]
+        scores = picked(scores, is_known)
         notes.results[ids] = (self._add or np.add)(np.maximum(notes.results[ids], 0), scores)
 
     def _narrow(self, notes: Notes, plan: Callable[[], Step]) -> None:
+        """Keep only those noted matches that an operand matches too, and add its scores."""
         ids = (notes.results != _NO_MATCH).nonzero()[0]
         if len(ids := ids[notes.unchanged(ids)]):
             mask, scores = plan().test(ids)

@@ -36,12 +36,17 @@ def _with_stems(word: bytes, language: bytes) -> list[bytes]:
 
 
 class Expander:
+    """Expands the words of one query, as far as VERBATIM and EXPANDER allow."""
+
     def __init__(self, index: SearchIndex, options: Options) -> None:
-        self._index, self._options = index, options
+        self._index = index
+        self._options = options
         self._kind = None if options.is_verbatim else options.expander
 
     def fields(self, names: Fields) -> Sequence[TextField]:
-        fields, allowed = self._index.text.fields, self._options.in_fields
+        """Return the TEXT fields with these names, or all for None, as far as INFIELDS allows them."""
+        fields = self._index.text.fields
+        allowed = self._options.in_fields
         if names is None and allowed is None:
             return list(fields.values())
         wanted = fields if names is None else dict.fromkeys(names)
@@ -62,7 +67,8 @@ class Expander:
 
     def terms(self, node: Word, fields: Sequence[TextField]) -> list[bytes]:
         """Return the word, and the terms of its sound and its stem."""
-        terms, kind = [node.text], self._kind
+        terms = [node.text]
+        kind = self._kind
         if not node.text:
             return terms
         if kind in (b"DEFAULT", b"SBSTEM") and any(map(_IS_STEMMED, fields)):
@@ -73,6 +79,10 @@ class Expander:
 
 
 def _sounds(node: Word, fields: Sequence[TextField]) -> list[bytes]:
+    """Return the term of a word's sound if phonetic matching applies to it in these fields.
+
+    Raises an error if the query has `$phonetic`, but none of the fields is PHONETIC.
+    """
     phonetic = [each.field for each in fields if b"PHONETIC" in each.field.flags]
     if not phonetic and node.is_phonetic is not None:
         raise CommandError("field does not support phonetics")

@@ -23,11 +23,16 @@ _PATTERNS = {
 
 
 class Explainer:
+    """Prints the nodes of a query, with the terms to which its words expand in one index."""
+
     def __init__(self, index: SearchIndex, options: Options, dialect: int, check: Callable[[], None]) -> None:
-        self._text_fields, self._expander = index.text.fields, Expander(index, options)
-        self._dialect, self._check = dialect, check
+        self._text_fields = index.text.fields
+        self._expander = Expander(index, options)
+        self._dialect = dialect
+        self._check = check
 
     def lines(self, node: nodes.Node | None, scope: nodes.Fields = None) -> list[bytes]:
+        """Return the lines for a node and its attributes. `scope` has the fields that an ancestor names."""
         if node is None:
             return [b"<empty>"]
         self._check()
@@ -38,6 +43,7 @@ class Explainer:
         return lines
 
     def _bare_lines(self, node: nodes.Node, scope: nodes.Fields) -> list[bytes]:
+        """Return the lines for a node and its children, without its own attributes."""
         prefix = self._prefix(scope)
         match node:
             case nodes.And() | nodes.Or():
@@ -74,11 +80,13 @@ class Explainer:
         return [b"<WILDCARD>"]
 
     def _prefix(self, scope: nodes.Fields) -> bytes:
+        """Return the `@a|b:` that precedes a node which is limited to some TEXT fields."""
         if scope is None:
             return b""
         return b"@%s:" % (b"|".join(filter(set(scope).__contains__, self._text_fields)) or b"NULL")
 
     def _word(self, node: nodes.Word, prefix: bytes) -> list[bytes]:
+        """Return the line for a word, or a union of it and its synonym groups, sound and stems."""
         expander = self._expander
         terms = [b"~" + group for group in expander.groups(node)]
         if self._dialect == 1 or to_number(node.text) is None:
@@ -87,6 +95,7 @@ class Explainer:
         return _block(prefix + b"UNION {", lines) if terms else lines
 
     def _similar(self, node: nodes.Similar) -> list[bytes]:
+        """Return the lines for a KNN or VECTOR_RANGE clause, around those of its filter."""
         if node.count is None:
             text = b"Vectors that are within %g distance radius from" % node.radius
         else:
@@ -103,6 +112,7 @@ class Explainer:
 
 
 def _attributes(node: nodes.Node) -> bytes:
+    """Print a node's `$weight`, `$slop` and `$inorder`, unless they are the defaults."""
     attributes = [b"$weight: %g;" % node.weight] if node.weight != 1 else []
     if node.slop is not None:
         attributes.append(b"$slop: %d;" % node.slop)
@@ -112,7 +122,10 @@ def _attributes(node: nodes.Node) -> bytes:
 
 
 def _operands(node: nodes.And | nodes.Or) -> list[nodes.Node]:
-    """Redis shows `(a b) c` as `a b c`, but keeps `a (b c)`."""
+    """Return the children to print, with those of a first child of the same kind in its place.
+
+    Redis shows `(a b) c` as `a b c`, but keeps `a (b c)`.
+    """
     first, *others = node.children
     if isinstance(first, type(node)) and first.scope is None and not _attributes(first):
         return _operands(first) + others
@@ -120,7 +133,7 @@ def _operands(node: nodes.And | nodes.Or) -> list[nodes.Node]:
 
 
 def _tag(value: bytes | nodes.Pattern, tokens: list[bytes]) -> list[bytes]:
-    """Redis shows a tag with its escapes."""
+    """Return the lines for one alternative in braces. As in Redis, a tag is shown with its escapes."""
     if isinstance(value, nodes.Pattern):
         return [_PATTERNS[value.kind] % value.text]
     if len(tokens) > 1:

@@ -18,16 +18,21 @@ _CLAUSE = re.compile(rb"(\()?@(\w++):(?:\{(\$?%s)\}|\[%s %s\])(?(1)\)) *+" % (TE
 
 
 def plain_filter(text: bytes, parameters: Mapping[bytes, bytes], *, is_operand: bool = False) -> Node | None:
-    """Returns None for any other query, or an error. An operand needs parentheses around several clauses."""
+    """Parse a query that has only single tags and ranges. Returns None for any other, or a wrong one.
+
+    With `is_operand`, the text is the filter of KNN, which needs parentheses around several clauses.
+    """
     clauses = _clauses(text, parameters)
     if not clauses and text.startswith(b"(") and text.endswith(b")"):
-        clauses, is_operand = _clauses(text[1:-1], parameters), False
+        clauses = _clauses(text[1:-1], parameters)
+        is_operand = False
     if len(clauses) == 1:
         return clauses[0]
     return And(clauses) if clauses and not is_operand else None
 
 
 def _clauses(text: bytes, parameters: Mapping[bytes, bytes]) -> list[Node]:
+    """Return a node for each `@field:{tag}` or `@field:[low high]`, or none if the text has anything else."""
     clauses: list[Node] = []
     position = 0
     while position < len(text):
@@ -35,7 +40,8 @@ def _clauses(text: bytes, parameters: Mapping[bytes, bytes]) -> list[Node]:
             return []
         _, field, tag, excludes_low, low, excludes_high, high = match.groups()
         if tag is None:
-            lowest, highest = to_number(_value(low, parameters)), to_number(_value(high, parameters))
+            lowest = to_number(_value(low, parameters))
+            highest = to_number(_value(high, parameters))
             if lowest is None or highest is None:
                 return []
             clauses.append(Range(field, lowest, highest, bool(excludes_low), bool(excludes_high)))
@@ -48,4 +54,5 @@ def _clauses(text: bytes, parameters: Mapping[bytes, bytes]) -> list[Node]:
 
 
 def _value(token: bytes, parameters: Mapping[bytes, bytes]) -> bytes:
+    """Return a token, or the parameter that it names, without escapes. A missing parameter is empty."""
     return unescaped(parameters.get(token[1:], b"") if token[0] == DOLLAR else token)

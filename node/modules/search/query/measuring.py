@@ -25,7 +25,7 @@ _TYPES: dict[type[nodes.Node], bytes] = {
 
 @dataclass
 class Meter:
-    """An iterator or a result processor, as Redis calls them."""
+    """The time and the count of an iterator or a result processor, as Redis calls them."""
 
     kind: bytes
     details: dict[bytes, Any] = field(default_factory=dict)
@@ -34,6 +34,7 @@ class Meter:
     children: list[Meter] = field(default_factory=list)
 
     def reply(self) -> dict[bytes, Any]:
+        """Return this meter and its children as FT.PROFILE shows them."""
         reply = {b"Type": self.kind, b"Time": self.ns / 1e6, b"Counter": self.count, **self.details}
         if self.children and self.kind in (b"NOT", b"OPTIONAL", b"VECTOR"):
             reply[b"Child iterator"] = self.children[0].reply()
@@ -47,13 +48,16 @@ class MeasuringPlanner(Planner):
         super().__init__(*arguments)
         self.top = Meter(b"")
         """Has the root as its child, and the time of the planning."""
-        self._clock_ns, self._parents = clock_ns, [self.top]
+        self._clock_ns = clock_ns
+        self._parents = [self.top]
 
     def plan(self, node: nodes.Node) -> Step:
+        """Plan a node, and wrap its step so that it reports to a new meter below that of its parent."""
         if len(self._parents) > MAX_LEVELS:
             return super().plan(node)
         kind = _TYPES.get(type(node)) or type(node).__name__.upper().encode()
-        meter, began_ns = Meter(kind, _details(node)), self._clock_ns()
+        meter = Meter(kind, _details(node))
+        began_ns = self._clock_ns()
         self._parents[-1].children.append(meter)
         self._parents.append(meter)
         step = super().plan(node)
@@ -64,6 +68,7 @@ class MeasuringPlanner(Planner):
 
 
 def _details(node: nodes.Node) -> dict[bytes, Any]:
+    """Return the `Term` or `Query type` by which FT.PROFILE identifies a leaf of the query."""
     match node:
         case nodes.Word():
             return {b"Term": node.text}
@@ -79,17 +84,24 @@ def _details(node: nodes.Node) -> dict[bytes, Any]:
 
 
 class _Measured(Step):
+    """Runs a step, and adds its time and its number of matches to a meter."""
+
     def __init__(self, step: Step, meter: Meter, clock_ns: Callable[[], int]) -> None:
-        self._step, self._meter, self._clock_ns, self.estimate = step, meter, clock_ns, step.estimate
+        self._step = step
+        self._meter = meter
+        self._clock_ns = clock_ns
+        self.estimate = step.estimate
 
     def find(self) -> Found:
-        began_ns, found = self._clock_ns(), self._step.find()
+        began_ns = self._clock_ns()
+        found = self._step.find()
         self._meter.ns += self._clock_ns() - began_ns
         self._meter.count += len(found[0])
         return found
 
     def test(self, ids: Ids) -> Tested:
-        began_ns, tested = self._clock_ns(), self._step.test(ids)
+        began_ns = self._clock_ns()
+        tested = self._step.test(ids)
         self._meter.ns += self._clock_ns() - began_ns
         self._meter.count += int(tested[0].sum())
         return tested

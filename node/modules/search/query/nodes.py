@@ -11,7 +11,7 @@ Fields: TypeAlias = tuple[bytes, ...] | None
 
 
 class Node:
-    """Attributes such as `=>{$weight: 2}` override these defaults."""
+    """A part of a query. Attributes such as `=>{$weight: 2}` override these defaults."""
 
     weight = 1.0
     slop: int | None = None
@@ -22,7 +22,7 @@ class Node:
 
 
 class Everything(Node):
-    pass
+    """The query `*`."""
 
 
 @dataclass
@@ -45,6 +45,7 @@ class Pattern(Node):
     text: bytes
     fields: Fields = None
     distance: int = 0
+    """The Levenshtein distance of FUZZY."""
 
 
 @dataclass
@@ -66,6 +67,8 @@ class Range(Node):
 
 @dataclass
 class Circle(Node):
+    """A radius query on a GEO field."""
+
     field: bytes
     center: tuple[float, float]
     radius: float
@@ -78,6 +81,8 @@ RELATIONS = (b"CONTAINS", b"WITHIN", b"DISJOINT", b"INTERSECTS")
 
 @dataclass
 class Region(Node):
+    """A query on a GEOSHAPE field. `shape` is in well-known text."""
+
     field: bytes
     relation: bytes
     shape: bytes
@@ -136,7 +141,10 @@ N = TypeVar("N", bound=Node)
 
 
 def changed(node: N, **changes: object) -> N:
-    """Return a copy. Quicker than `replace`, which would also lose the attributes."""
+    """Return a copy of a node with some fields changed.
+
+    This is quicker than `dataclasses.replace`, which would also lose attributes such as the weight.
+    """
     copy = object.__new__(type(node))
     copy.__dict__ = {**node.__dict__, **changes}  # after `|`, the attributes would be slower to read
     return copy
@@ -155,7 +163,9 @@ class Query:
         return len(self.similar) == 1 and self.similar[0] in places
 
     def with_blob(self, blob: bytes) -> Query:
-        root, node = self.root, changed(self.similar[0], blob=blob)
+        """Return a copy whose only vector search has this vector. Requires `can_take_blob`."""
+        root = self.root
+        node = changed(self.similar[0], blob=blob)
         if not isinstance(root, And):
             return Query(node, [node])
         children = root.children.copy()

@@ -63,7 +63,9 @@ from shoal.plugin import CommandError
 MAX_DEPTH = 128
 
 _ONLY_WORDS = re.compile(rb"[\w\x80-\xff ]*")
-_MAX_CACHED_BYTES, _MAX_CACHED_PARAMETERS, _MAX_CACHED_PARAMETER_BYTES = 256, 16, 64
+_MAX_CACHED_BYTES = 256
+_MAX_CACHED_PARAMETERS = 16
+_MAX_CACHED_PARAMETER_BYTES = 64
 _CLOSERS = frozenset((END, b")", b"|"))
 _VECTOR_SETTINGS = (b"ef_runtime", b"epsilon", b"hybrid_policy", b"batch_size", *SVS_SETTINGS)
 
@@ -71,7 +73,12 @@ _VECTOR_SETTINGS = (b"ef_runtime", b"epsilon", b"hybrid_policy", b"batch_size", 
 def parse_query(
     text: bytes, dialect: int, parameters: Mapping[bytes, bytes], stop_words: frozenset[bytes]
 ) -> Query:
-    """Several requests may share the result, so only a KNN node may be changed."""
+    """Parse a query, by the cheapest way that suits it.
+
+    A short query without parameters is either plain words, which need no parser, or is cached by its text. A
+    short one with parameters is cached without its vector, which is put in afterwards. Several requests may
+    share the result, so only a KNN node may be changed.
+    """
     if len(text) <= _MAX_CACHED_BYTES:
         if DOLLAR not in text:
             if AT in text or not _ONLY_WORDS.fullmatch(text):
@@ -94,6 +101,7 @@ def parse_query(
 
 @lru_cache(256)
 def _usual_query(text: bytes, dialect: int, stop_words: frozenset[bytes]) -> Query:
+    """Parse a short query that has no parameters. The result is cached."""
     root = plain_filter(text, {})
     return Query(root, []) if root else _Parser(text, dialect, {}, stop_words).query()
 
@@ -102,7 +110,10 @@ def _usual_query(text: bytes, dialect: int, stop_words: frozenset[bytes]) -> Que
 def _without_vector(
     text: bytes, dialect: int, parameters: tuple[tuple[bytes, bytes], ...], stop_words: frozenset[bytes]
 ) -> Query | None:
-    """An application sends the same query with many vectors.
+    """Parse a query with its short parameters, but with an empty blob in its vector search.
+
+    The result is cached, because an application sends the same query with many vectors. If the filter of KNN
+    is a plain one, the KNN clause is cached by itself, so that it also serves other filters.
 
     Returns None if the query is wrong, needs further parameters, or cannot take its vector later.
     """
@@ -122,6 +133,7 @@ def _without_vector(
 
 
 def circle(field: bytes, longitude: float, latitude: float, radius: float, unit: bytes) -> Circle:
+    """Check the arguments of a radius query, and return its node."""
     if unit.lower() not in METERS:
         raise CommandError("Invalid GeoFilter unit")
     if not is_on_earth(longitude, latitude):
@@ -132,6 +144,11 @@ def circle(field: bytes, longitude: float, latitude: float, radius: float, unit:
 
 
 class _Parser(Scanner):
+    """A recursive-descent parser. The methods whose names end in `_1` are for dialect 1.
+
+    Their argument `fields` has the TEXT fields that an enclosing `@field:` names, or None for all.
+    """
+
     def __init__(
         self, text: bytes, dialect: int, parameters: Mapping[bytes, bytes], stop_words: Container[bytes]
     ) -> None:
@@ -141,6 +158,7 @@ class _Parser(Scanner):
         self._depth = 0
 
     def query(self) -> Query:
+        """Parse the whole query, with any KNN clause at its end."""
         root: Node | None = None
         if self._skip_star():
             root = self._nearest(None) if self._is_at_nearest() else Everything()
@@ -154,7 +172,10 @@ class _Parser(Scanner):
         return Query(root, self._similar)
 
     def _skip_star(self) -> bool:
-        """A star is the whole query or the whole filter of KNN. Dialect 2 allows parentheses around it."""
+        """Move past a `*` if one is next, and return whether it was.
+
+        A star is the whole query or the whole filter of KNN. Dialect 2 allows parentheses around it.
+        """
         opened = 0
         while self.dialect > 1 and self.ahead(opened) == b"(":
             opened += 1
@@ -167,8 +188,12 @@ class _Parser(Scanner):
     # --- operators ---------------------------------------------------------------------------------
 
     def _union(self, first: Node | None, fields: Fields) -> Node | None:
-        """Parse the rest of an expression of dialect 2."""
-        alternatives, units = [], [first]
+        """Parse the rest of an expression of dialect 2, whose first unit has been read.
+
+        It is a union of alternatives, each of which is an intersection of units.
+        """
+        alternatives = []
+        units = [first]
         while True:
             while self.token not in _CLOSERS:
                 units.append(self._unit(fields))
@@ -178,12 +203,14 @@ class _Parser(Scanner):
             units = [self._unit(fields)]
 
     def _sequence_1(self, fields: Fields, enders: tuple[bytes, ...]) -> Node | None:
+        """Parse an intersection of unions, up to a closer or a token that begins with one of the `enders`."""
         units = [self._union_1(fields)]
         while self.token not in _CLOSERS and self.token[:1] not in enders:
             units.append(self._union_1(fields))
         return _combined(And, units)
 
     def _union_1(self, fields: Fields) -> Node | None:
+        """Parse units with `|` between them."""
         alternatives = [self._unit(fields)]
         while self.skip(b"|"):
             alternatives.append(self._unit(fields))
@@ -207,8 +234,10 @@ class _Parser(Scanner):
         if token[0] == AT:
             node = self._field_query(fields)
         elif self.skip(b"("):
-            is_first = self.dialect == 1
-            node = self._sequence_1(fields, ()) if is_first else self._union(self._unit(fields), fields)
+            if self.dialect == 1:
+                node = self._sequence_1(fields, ())
+            else:
+                node = self._union(self._unit(fields), fields)
             self.expect(b")")
         elif token == b"-" or token == b"~":
             self.take()
@@ -225,6 +254,7 @@ class _Parser(Scanner):
     # --- text --------------------------------------------------------------------------------------
 
     def _text(self, fields: Fields) -> Node | None:
+        """Parse a word, a fuzzy word, a phrase, a pattern or `ismissing`. Dialect 1 takes a run of words."""
         if self.is_at_word():
             if self.dialect == 1:
                 words = []
@@ -247,11 +277,13 @@ class _Parser(Scanner):
         return split_words(phrase)
 
     def _word(self, fields: Fields) -> Node | None:
+        """Parse a word. Returns None for a stop word, unless that comes from a parameter."""
         is_parameter = self.token[0] == DOLLAR
         text = lowered(self.word())
         return None if text in self._stop_words and not is_parameter else Word(text, fields)
 
     def _fuzzy(self, fields: Fields) -> Pattern:
+        """Parse `%word%`. The number of percent signs on each side, up to three, is the edit distance."""
         distance = 0
         while distance < 3 and self.skip(b"%"):
             distance += 1
@@ -261,6 +293,7 @@ class _Parser(Scanner):
         return Pattern("FUZZY", text, fields, distance)
 
     def _missing(self) -> Missing:
+        """Parse `ismissing(@field)`."""
         self.take()
         self.expect(b"(")
         field = self.field()
@@ -270,6 +303,11 @@ class _Parser(Scanner):
     # --- fields ------------------------------------------------------------------------------------
 
     def _field_query(self, outer: Fields) -> Node | None:
+        """Parse what begins with `@field`: a comparison, tags in braces, a bracket, or a text query.
+
+        `outer` has the fields of an enclosing text query. Only dialect 1 allows that, and then searches the
+        fields that both name.
+        """
         if outer is not None and self.dialect > 1:
             raise self.error()
         names = [self.field()]
@@ -291,7 +329,9 @@ class _Parser(Scanner):
         return scoped
 
     def _tags(self, field: bytes) -> Tags:
-        start, values = self._position, [self._tag()]
+        """Parse the alternatives after `{`. Dialect 1 also takes a missing or repeated closing brace."""
+        start = self._position
+        values = [self._tag()]
         while self.skip(b"|"):
             values.append(self._tag())
         node = Tags(field, values, self.taken_since(start))
@@ -302,6 +342,7 @@ class _Parser(Scanner):
         return node
 
     def _tag(self) -> bytes | Pattern:
+        """Parse one tag: words, which are joined by spaces, a quoted string, or a pattern."""
         if self.is_at_word():
             words = [self.word()]
             while self.token != b"}" and self.is_at_word():
@@ -314,7 +355,9 @@ class _Parser(Scanner):
         raise self.error()
 
     def _comparison(self, field: bytes) -> Node:
-        operator, number = self.take(), self.number()
+        """Parse the operator and the number of a comparison such as `@price>=5`."""
+        operator = self.take()
+        number = self.number()
         if operator[:1] == b"<":
             return Range(field, -math.inf, number, excludes_high=operator == b"<")
         if operator[:1] == b">":
@@ -322,6 +365,11 @@ class _Parser(Scanner):
         return Range(field, number, number) if operator == b"==" else Not(Range(field, number, number))
 
     def _bracket(self, field: bytes) -> Node:
+        """Parse what stands between `@field:[` and `]`.
+
+        That is a relation to a shape, VECTOR_RANGE, one number, a range of two numbers, or the longitude,
+        latitude, radius and unit of a circle.
+        """
         keyword = self.token.upper()
         if keyword in RELATIONS and self.dialect > 1:
             self.take()
@@ -336,25 +384,32 @@ class _Parser(Scanner):
         if self.dialect > 1 and self.ahead(1) == b"]":
             return Range(field, number := self.number(), number)
         is_circle = self._is_at_circle()
-        excludes_low, low = self._skip_exclusion(), self.number("" if is_circle else "Bad lower range")
+        excludes_low = self._skip_exclusion()
+        low = self.number("" if is_circle else "Bad lower range")
         if self.token == b"]" and self.dialect > 1 and not excludes_low:
             return Range(field, low, low)
-        excludes_high, high = self._skip_exclusion(), self.number("" if is_circle else "Bad upper range")
+        excludes_high = self._skip_exclusion()
+        high = self.number("" if is_circle else "Bad upper range")
         if self.token == b"]":
             return Range(field, low, high, excludes_low, excludes_high)
         return circle(field, low, high, self.number(), self.word())
 
     def _is_at_circle(self) -> bool:
+        """Return whether the next four tokens can be those of a circle. This only chooses the error."""
         return {b"]", b"(", b"-"}.isdisjoint(self._tokens[self._position : self._position + 4])
 
     def _skip_exclusion(self) -> bool:
+        """Move past the `(` that makes a bound exclusive, and return whether there is one."""
         excludes = self.skip(b"(")
         while excludes and self.dialect == 1 and self.skip(b"("):
             pass
         return excludes
 
     def _unknown_operation(self) -> CommandError:
-        """Redis tells from the arguments what the word should have been."""
+        """Return the syntax error for an unknown keyword after `[`.
+
+        Redis tells from the arguments what the word should have been.
+        """
         if self.ahead(2)[0] == DOLLAR:
             return self.error("Syntax error: expecting vector similarity range command")
         self.take()
@@ -367,12 +422,14 @@ class _Parser(Scanner):
     # --- vectors and attributes --------------------------------------------------------------------
 
     def _vector(self) -> tuple[bytes, bytes]:
+        """Read the parameter that has a query vector, and return its name and its value."""
         return self.parameter()
 
     def _is_at_nearest(self) -> bool:
         return self.token == b"=>" and self.dialect > 1
 
     def _nearest(self, among: Node | None) -> Similar:
+        """Parse `=>[KNN k @field $vector ...]` and its attributes. `among` is the filter before the arrow."""
         self.expect(b"=>")
         self.expect(b"[")
         if self.token.upper() != b"KNN":
@@ -380,13 +437,16 @@ class _Parser(Scanner):
         self.take()
         if self.token[0] != DOLLAR and to_count(self.token) is None:
             raise self.error()
-        token, text = self.token, self.word()
-        field, parameter = self.field(), self._vector()
+        token = self.token
+        text = self.word()
+        field = self.field()
+        parameter = self._vector()
         if (count := to_count(text)) is None:
             raise not_a_number(token, text)
         node = Similar(field, *parameter, count=count, filter=among)
         while not self.skip(b"]"):
-            name, value = self.word(), self.word()
+            name = self.word()
+            value = self.word()
             if name.lower() == b"as":
                 node.alias = value
             else:
@@ -398,6 +458,7 @@ class _Parser(Scanner):
         return node
 
     def _attributes(self, node: Node | None) -> None:
+        """Parse `=>{$name: value; ...}` into the node. Without a node, they are only checked."""
         self.expect(b"=>")
         self.expect(b"{")
         while self.token[0] == DOLLAR:
@@ -410,12 +471,14 @@ class _Parser(Scanner):
 
 
 class _VectorlessParser(_Parser):
+    """Leaves the vector of a query empty, so that the tree can be cached."""
+
     def _vector(self) -> tuple[bytes, bytes]:
         return self.parameter_name(), b""
 
 
 class ChineseParser(_Parser):
-    """Text without spaces can have several words. A document needs them all."""
+    """Cuts Chinese text, which has no spaces, into its words. A document needs them all."""
 
     def __init__(
         self,
@@ -426,9 +489,11 @@ class ChineseParser(_Parser):
         synonyms: Container[bytes],
     ) -> None:
         super().__init__(text, dialect, parameters, stop_words)
-        self._synonyms, self._piece_count = synonyms, 0
+        self._synonyms = synonyms
+        self._piece_count = 0
 
     def _split(self, phrase: bytes) -> list[bytes]:
+        """Return the words of a text. Its pieces count toward the query's `MAX_TOKENS`."""
         pieces = list(islice(chinese.pieces(phrase), MAX_TOKENS + 1))
         words = split_words(chinese.BREAK.join(pieces))
         self._piece_count += max(len(pieces), len(words))
@@ -437,7 +502,12 @@ class ChineseParser(_Parser):
         return words
 
     def _word(self, fields: Fields) -> Node | None:
-        is_parameter, whole = self.token[0] == DOLLAR, super()._word(fields)
+        """Parse a word, and return the intersection of its Chinese words.
+
+        If the whole word has synonyms, it remains as an alternative.
+        """
+        is_parameter = self.token[0] == DOLLAR
+        whole = super()._word(fields)
         if not isinstance(whole, Word) or not chinese.occurs_in(whole.text):
             return whole
         if (parts := self._split(whole.text)) == [whole.text]:
@@ -449,6 +519,7 @@ class ChineseParser(_Parser):
 
 
 def _combined(kind: type[And] | type[Or], nodes: Sequence[Node | None]) -> Node | None:
+    """Return the intersection or union of the nodes that are not None. A single one stands for itself."""
     if len(nodes) == 1:
         return nodes[0]
     children: list[Node] = [node for node in nodes if node is not None]
@@ -456,14 +527,18 @@ def _combined(kind: type[And] | type[Or], nodes: Sequence[Node | None]) -> Node 
 
 
 def _tune(node: Similar, name: bytes, text: bytes) -> None:
+    """Store a setting of a vector search. In KNN, SEARCH_WINDOW_SIZE is another name for EF_RUNTIME."""
     key = name.lower()
     if key == b"search_window_size" and node.count is not None:
         key = b"ef_runtime"
-    node.settings[key], node.spellings[key] = text, name
+    node.settings[key] = text
+    node.spellings[key] = name
 
 
 def _set_attribute(node: Node, name: bytes, text: bytes) -> None:
-    key, number = name.lower(), to_number(text)
+    """Check one attribute of `=>{...}`, and set it on the node."""
+    key = name.lower()
+    number = to_number(text)
     switch = {b"true": True, b"1": True, b"false": False, b"0": False}.get(text.lower())
     if key == b"weight" and number is not None and 0 <= number < 1e30:
         node.weight = number

@@ -16,29 +16,34 @@ from shoal.plugin import CommandError
 MAX_PATTERN_LENGTH = 1024
 
 _BATCH = 1024
-_SIGMA, _FINAL_SIGMA = "\u03c3".encode(), "\u03c2".encode()
+_SIGMA = "\u03c3".encode()
+_FINAL_SIGMA = "\u03c2".encode()
 _WILDCARD_PIECE = re.compile(r"\\.|.", re.DOTALL)
 
 
 def matching_terms(
     pattern: Pattern, keeps_case: bool, terms: SortedList[bytes], min_affix: int = 1
 ) -> Iterator[list[bytes]]:
-    """Yield them in batches, between which `terms` may change.
+    """Yield the terms that match a pattern in batches, between which `terms` may change.
 
-    Without a fixed start, all terms are read. As in Redis, a stem with its mark is a term too.
+    Without a fixed start, all terms are read. A prefix, suffix or infix that is shorter than `min_affix`
+    matches nothing. As in Redis, a stem with its mark is a term too.
     """
-    kind, text = pattern.kind, pattern.text if keeps_case else lowered(pattern.text)
+    kind = pattern.kind
+    text = pattern.text if keeps_case else lowered(pattern.text)
     if kind in ("FUZZY", "WILDCARD") and len(text) > MAX_PATTERN_LENGTH:
         raise CommandError(f"The pattern is longer than {MAX_PATTERN_LENGTH} bytes")
     if kind == "FUZZY":
         return _similar_terms(_decoded(text), pattern.distance, terms)
     if kind != "WILDCARD" and len(text) < min_affix:
         return iter(())
+    # What each matching term must begin with.
     start = re.split(rb"[*?\\]", text, maxsplit=1)[0] if kind == "WILDCARD" else text * (kind == "PREFIX")
     # A sigma has its own form at the end of a word, and a pattern does not tell where the word ends.
     has_sigma = not keeps_case and not text.isascii() and _SIGMA in _with_one_sigma(text)
     if has_sigma:
-        text, start = _with_one_sigma(text), _with_one_sigma(start).partition(_SIGMA)[0]
+        text = _with_one_sigma(text)
+        start = _with_one_sigma(start).partition(_SIGMA)[0]
     elif kind == "PREFIX":
         return _batches(terms, start)
     select = _selector(kind, text)
@@ -67,8 +72,10 @@ def _decoded(text: bytes) -> str:
 
 
 def _batches(terms: SortedList[bytes], start: bytes) -> Iterator[list[bytes]]:
-    """Yield the terms that begin with `start`."""
-    lowest, stem = start, start.rstrip(b"\xff")
+    """Yield the terms that begin with `start`, in batches."""
+    lowest = start
+    stem = start.rstrip(b"\xff")
+    # The least string above all that begin with `start`.
     beyond = stem[:-1] + bytes([stem[-1] + 1]) if stem else None
     while batch := list(islice(terms.irange(lowest, beyond, (True, False)), _BATCH)):
         yield batch
@@ -78,7 +85,11 @@ def _batches(terms: SortedList[bytes], start: bytes) -> Iterator[list[bytes]]:
 
 
 def _wildcard(pattern: str) -> re.Pattern[str]:
-    """Each run between two stars takes its first place and keeps it, so a match never backtracks far."""
+    """Compile a pattern with `*` and `?` to a regular expression.
+
+    Each run between two stars is an atomic group. It takes its first place and keeps it, so a match never
+    backtracks far.
+    """
     runs = [""]
     for piece in _WILDCARD_PIECE.findall(pattern):
         if piece == "*":
@@ -90,7 +101,10 @@ def _wildcard(pattern: str) -> re.Pattern[str]:
 
 
 def _similar_terms(word: str, limit: int, terms: SortedList[bytes]) -> Iterator[list[bytes]]:
-    """Yield the terms within a Levenshtein distance. It leaps between batches, so they are small."""
+    """Yield the terms within a Levenshtein distance, in batches.
+
+    The search skips ahead between batches, so small ones let it read fewer terms.
+    """
     lowest = b""
     while batch := list(islice(terms.irange(lowest), _BATCH // 8 + 1)):
         found, lowest = suggestion_loops.within_distance(word, limit, batch)

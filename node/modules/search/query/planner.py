@@ -44,7 +44,8 @@ def query_vector(node: nodes.Similar, options: VectorOptions) -> Vector:
     if node.radius < 0:
         reason = f"negative radius ({node.radius:g}) given in a range query"
     elif len(node.blob) != options.blob_bytes:
-        size, expected = len(node.blob), options.blob_bytes
+        size = len(node.blob)
+        expected = options.blob_bytes
         reason = f"query vector blob size ({size}) does not match index's expected size ({expected})."
     elif (vector := to_vector(options, node.blob)) is None:
         reason = "query vector has an element that is not a finite number"
@@ -54,8 +55,12 @@ def query_vector(node: nodes.Similar, options: VectorOptions) -> Vector:
 
 
 def _check_setting(node: nodes.Similar, algorithm: bytes, name: bytes, text: bytes) -> None:
-    """Only EF_RUNTIME has an effect. The others choose among strategies that give the same result."""
-    is_range, is_hybrid = node.count is None, name in (b"hybrid_policy", b"batch_size")
+    """Raise an error if a setting of a vector search is wrong, or does not suit the search or the field.
+
+    Only EF_RUNTIME has an effect. The others choose among strategies that give the same result.
+    """
+    is_range = node.count is None
+    is_hybrid = name in (b"hybrid_policy", b"batch_size")
     if is_hybrid and node.filter is None:
         reason = "hybrid query attributes were sent for a non-hybrid query"
     elif name == b"epsilon" and algorithm == b"HNSW" and not is_range:
@@ -77,20 +82,27 @@ def _check_setting(node: nodes.Similar, algorithm: bytes, name: bytes, text: byt
 
 
 class Planner:
+    """Makes a `Step` for each node of a query. `_PLANS` names the method for each type of node."""
+
     def __init__(self, index: SearchIndex, options: Options, scorer: Scorer, progress: Progress) -> None:
-        self._index, self._options, self._scorer = index, options, scorer
-        self._progress, self._check = progress, progress.check
+        self._index = index
+        self._options = options
+        self._scorer = scorer
+        self._progress = progress
+        self._check = progress.check
         self._expander = Expander(index, options)
         self.distances: dict[bytes, Neighbors] = {}
         """What each VECTOR_RANGE with an alias has found."""
 
     def plan(self, node: nodes.Node) -> Step:
+        """Return the step for a node, with its weight, and without the documents whose field has expired."""
         step: Step = _PLANS[type(node)](self, node)
         if self._index.expiries.counts and isinstance(node, _OF_ONE_FIELD):
             step = self._unless_expired(node.field, step)
         return step if node.weight == 1 else steps.Weighted(step, node.weight)
 
     def terms(self, node: nodes.Word | nodes.Pattern) -> list[bytes]:
+        """Return the terms that a word or a pattern stands for, with synonyms."""
         return self._terms_of(node, self._expander.fields(node.fields))
 
     # --- expired fields ----------------------------------------------------------------------------
@@ -99,12 +111,16 @@ class Planner:
         return self._index.expiries.ended(name, ids, self._progress.now_ms)
 
     def _unless_expired(self, name: bytes, step: Step) -> Step:
+        """Restrict a step to the documents in which this field has not expired."""
         if name not in self._index.expiries.counts:
             return step
         return steps.Verified(step, lambda ids: ~self._ended(name, ids))
 
     def _in_live(self, fields: Sequence[TextField], plan: Callable[[Sequence[TextField]], Step]) -> Step:
-        """A match that has lost some of the fields must also match in the others alone."""
+        """Return `plan(fields)`, corrected for fields that have expired.
+
+        A match that has lost some of the fields must also match in the others alone.
+        """
         counts = self._index.expiries.counts
         if not counts or not any(each.field.name in counts for each in fields):
             return plan(fields)
@@ -121,6 +137,7 @@ class Planner:
         return steps.All(self._index, self._scorer.everything)
 
     def _children(self, node: nodes.And | nodes.Or) -> list[Step]:
+        """Plan each child, and check the timeout between them."""
         children = []
         for child in node.children:
             self._check()
@@ -128,6 +145,7 @@ class Planner:
         return children
 
     def _and(self, node: nodes.And) -> Step:
+        """Plan an intersection. With SLOP or INORDER, the positions of its words are checked too."""
         children = self._children(node)
         step = self._with_pauses(node, children, steps.Intersection(children, self._check))
         slop = self._options.slop if node.slop is None else node.slop
@@ -139,7 +157,13 @@ class Planner:
         return self._with_pauses(node, children, self._any_of(children))
 
     def _with_pauses(self, node: nodes.And | nodes.Or, children: list[Step], whole: Step) -> Step:
-        index, scorer, progress = self._index, type(self._scorer), self._progress
+        """Return `whole`, or if it is long and the query may pause, a step that pauses between its children.
+
+        A child is planned again if the index has changed by the time that it runs, or has fields that expire.
+        """
+        index = self._index
+        scorer = type(self._scorer)
+        progress = self._progress
         add = scorer.add if isinstance(node, nodes.Or) else None
         entries = whole.estimate if add else whole.estimate * len(children)
         if entries <= combining.MAX_ENTRIES_AT_ONCE or not progress.has_attempts:
@@ -150,7 +174,8 @@ class Planner:
                 return step
             return Planner(index, self._options, scorer(index), progress).plan(child)
 
-        state, synonyms = (index.writes, len(index.ids)), index.synonyms.fingerprint
+        state = (index.writes, len(index.ids))
+        synonyms = index.synonyms.fingerprint
         pairs = list(zip(node.children, children, strict=True))
         if add is None:
             pairs.sort(key=lambda pair: pair[1].estimate)
@@ -158,23 +183,27 @@ class Planner:
         return combining.Combination(whole, operands, add, index, progress, (id(node), id(scorer), synonyms))
 
     def _any_of(self, children: list[Step]) -> Step:
-        children, add = [child for child in children if child.estimate], self._scorer.add
+        """Return the union of some steps. Terms of the same postings and fields become one step."""
+        children = [child for child in children if child.estimate]
+        add = self._scorer.add
         if len(children) < 2:
             return children[0] if children else NOTHING
-        lists = [child for child in children if isinstance(child, steps.Terms) and child.add is add]
-        kinds = {(each.postings, each.field_bits) for each in lists}
-        if len(lists) < len(children) or len(kinds) > 1:
+        term_steps = [child for child in children if isinstance(child, steps.Terms) and child.add is add]
+        kinds = {(each.postings, each.field_bits) for each in term_steps}
+        if len(term_steps) < len(children) or len(kinds) > 1:
             return steps.Union(children, add, self._check)
-        terms = [term for each in lists for term in each.terms]
-        return self._any_term(lists[0].postings, terms, lists[0].field_bits, self._scorer, add)
+        terms = [term for each in term_steps for term in each.terms]
+        return self._any_term(term_steps[0].postings, terms, term_steps[0].field_bits, self._scorer, add)
 
     def _not(self, node: nodes.Not) -> Step:
+        """Plan a negation: all documents that the child does not match, with a score of 0."""
         child = self.plan(node.child)
         return steps.Predicate(
             len(self._index.ids), self._index.all_ids, lambda ids: ~child.test(ids)[0], 0.0
         )
 
     def _maybe(self, node: nodes.Maybe) -> Step:
+        """Plan `~child`: all documents, with the child's score for those that it matches."""
         child = self.plan(node.child)
 
         def scores(ids: Ids) -> Scores:
@@ -186,6 +215,7 @@ class Planner:
     # --- text --------------------------------------------------------------------------------------
 
     def _terms_of(self, node: nodes.Word | nodes.Pattern, fields: Sequence[TextField]) -> list[bytes]:
+        """Return the terms that match a pattern, or else a word with its expansions and synonyms."""
         if isinstance(node, nodes.Pattern):
             return self._matching(node, self._index.text.postings)
         synonyms = [word for group in self._expander.groups(node) for word in self._members(group)]
@@ -196,34 +226,48 @@ class Planner:
         return self._expander.members(group)
 
     def _matching(self, node: nodes.Pattern, postings: Postings, keeps_case: bool = False) -> list[bytes]:
+        """Return the terms that match a pattern, up to `search-max-prefix-expansions`. This may pause."""
         min_affix, max_terms = self._progress.pattern_limits()
         search = partial(matching_terms, node, keeps_case, min_affix=min_affix)
         return self._progress.terms(id(node), postings, search)[:max_terms]
 
     def _pattern(self, node: nodes.Pattern) -> Step:
-        """As in Redis, a document gets the score of only one of the terms."""
+        """Plan a pattern. As in Redis, a document gets the score of only one of the terms."""
         fields = self._expander.fields(node.fields)
         return self._in_fields(self._terms_of(node, fields), fields, None)
 
     def _word(self, node: nodes.Word) -> Step:
+        """Plan a word: any of itself, its sound, its stems and its groups of synonyms."""
         fields = self._expander.fields(node.fields)
         step = self._in_fields(self._expander.terms(node, fields), fields, self._scorer.add)
         groups = self._expander.groups(node)
         return self._any_of([step, *(self.group(group, fields) for group in groups)]) if groups else step
 
     def group(self, group: bytes, fields: Sequence[TextField]) -> Step:
-        text, in_fields = self._index.text, None
+        """Plan a group of synonyms, which is scored as one term.
+
+        Its frequency in a document is the sum of those of its words, in any field. A second step decides the
+        match if only some fields count, or if some may have expired.
+        """
+        text = self._index.text
+        in_fields = None
         if not self._scorer.counts_terms or len(fields) != len(text.fields) or self._index.expiries.counts:
             in_fields = self._any_member(group, lambda words: self._in_fields(words, fields, None))
             if not self._scorer.counts_terms:
                 return in_fields
+        # DISMAX's score for a term is its plain frequency.
         frequencies = self._any_member(
             group, lambda words: self._any_term(text.postings, words, 0, DisMax(self._index), np.add)
         )
         return steps.Group(frequencies, in_fields, self._scorer)
 
     def _any_member(self, group: bytes, plan: Callable[[list[bytes]], Step]) -> Step:
-        index, words = self._index, self._members(group)
+        """Return `plan` for those words of a synonym group that the index has.
+
+        A word that was added with SKIPINITIALSCAN counts only in the documents that were written after that.
+        """
+        index = self._index
+        words = self._members(group)
         if not words or not (late := index.late_synonyms.get(group)):
             return plan(words)
         by_serial: dict[int, list[bytes]] = {}
@@ -237,6 +281,7 @@ class Planner:
         return steps.Union(list(map(written_after, by_serial)), np.add, self._check)
 
     def _in_fields(self, terms: list[bytes], fields: Sequence[TextField], add: Add) -> Step:
+        """Return the step for any of these terms in any of these fields, as far as those have not expired."""
         if not fields:
             return NOTHING
         if terms == [b""] and not any(field.keeps_empty for field in fields):
@@ -246,6 +291,11 @@ class Planner:
         return self._in_live(fields, partial(self._in_stored_fields, terms, add))
 
     def _in_stored_fields(self, terms: list[bytes], add: Add, fields: Sequence[TextField]) -> Step:
+        """Like `_in_fields`, but ignores that fields may have expired.
+
+        An entry has only `FIELD_BITS` bits for its fields. If an index has more fields, they share the bits,
+        so the matches are verified against the words of the documents.
+        """
         text = self._index.text
         if len(fields) == len(text.fields):
             return self._any_term(text.postings, terms, 0, self._scorer, add)
@@ -258,6 +308,10 @@ class Planner:
     def _any_term(
         self, postings: Postings, terms: list[bytes], field_bits: int, scorer: Scorer, add: Add
     ) -> Step:
+        """Return the step for any of these terms. Unless `field_bits` is 0, an entry needs one of those bits.
+
+        Very many terms or entries are split into a union of halves, between which the timeout is checked.
+        """
         if len(terms) > _MAX_TERMS_AT_ONCE:
             terms = list(filter(postings.lists.__contains__, terms))
         if len(terms) <= _MAX_TERMS_AT_ONCE:
@@ -271,6 +325,7 @@ class Planner:
         return steps.Union(list(map(plan, halves)), add, self._check)
 
     def _phrase(self, node: nodes.Phrase) -> Step:
+        """Plan a phrase: the intersection of its words, and then a check that they are adjacent."""
         fields = self._expander.fields(node.fields)
         words = [self._in_fields([word], fields, self._scorer.add) for word in node.words]
         if len(words) < 2:
@@ -279,7 +334,9 @@ class Planner:
         return self._in_live(fields, partial(self._adjacent, node, steps.Intersection(words, self._check)))
 
     def _adjacent(self, node: nodes.Phrase, step: Step, fields: Sequence[TextField]) -> Step:
-        phrase, columns = word_loops.joined(node.words), [field.words for field in fields]
+        """Restrict a step to the documents that have the phrase's words side by side in one of the fields."""
+        phrase = word_loops.joined(node.words)
+        columns = [field.words for field in fields]
 
         def have_phrase(ids: list[int]) -> list[bool]:
             found = [word_loops.have_phrase(column, ids, phrase) for column in columns]
@@ -288,10 +345,17 @@ class Planner:
         return self._verified(step, (id(node), *fields), have_phrase)
 
     def _close_together(self, node: nodes.And, step: Step, slop: int, in_order: bool) -> Step:
-        """Only words have a position. Those of an alternative count only where it matches as a whole."""
-        widest, compounds = math.inf if slop < 0 else slop, list(_compound_alternatives(node))
+        """Restrict an intersection to the documents in which its words satisfy SLOP and INORDER.
+
+        Only words have a position. An alternative of several words, a *compound*, offers its words only in
+        the documents that match it as a whole. So the check is planned once for each set of compounds that
+        fail.
+        """
+        widest = math.inf if slop < 0 else slop
+        compounds = list(_compound_alternatives(node))
 
         def plan(failed: frozenset[int], fields: Sequence[TextField]) -> Step:
+            """Add the check of positions in these fields, without the words of the `failed` compounds."""
             if len(places := self._places(node, failed)) < 2:
                 return step
             self._require_offsets()
@@ -300,10 +364,12 @@ class Planner:
             return self._verified(step, subject, proximity.test)
 
         def without(has_failed: Iterable[bool]) -> Step:
+            """Return the step for documents in which just these compounds fail."""
             failed = frozenset(map(id, compress(compounds, has_failed)))
             return self._in_live(self._expander.fields(None), partial(plan, failed))
 
         def fails(compound: nodes.Node, ids: Ids) -> Mask:
+            """Return for each document whether it does not match the compound."""
             return (
                 ~Planner(self._index, self._options, Scorer(self._index), self._progress)
                 .plan(compound)
@@ -325,12 +391,18 @@ class Planner:
         if isinstance(node, nodes.And | nodes.Or):
             places = [self._places(child, failed) for child in node.children]
             flat = [terms for each in places for terms in each]
+            # A union has one position for all its terms, and none if some alternative has no words.
             return flat if isinstance(node, nodes.And) else [set().union(*flat)] if all(places) else []
         return []
 
     def _verified(
         self, step: Step, subject: Hashable, test: Callable[[list[int]], list[bool] | Mask]
     ) -> Step:
+        """Restrict a step to the documents that pass a slow test, which runs in batches that may pause.
+
+        `subject` identifies the test, so that a later attempt at the query finds its results.
+        """
+
         def verify(ids: Ids) -> Mask:
             return (
                 self._progress.for_documents(subject, self._index, ids, lambda some: test(some.tolist())) > 0
@@ -345,10 +417,13 @@ class Planner:
     # --- other fields ------------------------------------------------------------------------------
 
     def tags(self, node: nodes.Tags) -> Step:
+        """Plan `@field:{a | b*}`: any of the tags, or of those that match the patterns."""
         index = self._index.tags.get(node.field)
         if index is None:
             return NOTHING
-        terms, patterns, scorer = [], [], self._scorer
+        terms = []
+        patterns = []
+        scorer = self._scorer
         for value in node.values:
             if isinstance(value, nodes.Pattern):
                 found = self._matching(value, index.postings, index.keeps_case)
@@ -362,6 +437,7 @@ class Planner:
         return self._any_of([step, *patterns]) if patterns else step
 
     def _range(self, node: nodes.Range) -> Step:
+        """Plan a numeric range. An exclusive bound becomes the next float inside it."""
         index = self._index.numbers.get(node.field)
         low = math.nextafter(node.low, math.inf) if node.excludes_low else node.low
         high = math.nextafter(node.high, -math.inf) if node.excludes_high else node.high
@@ -372,6 +448,7 @@ class Planner:
         return steps.Between(index, low, high, self._scorer.plain)
 
     def _circle(self, node: nodes.Circle) -> Step:
+        """Plan a radius query: the points in the circle's bounding box, tested by their exact distance."""
         index = self._index.places.get(node.field)
         if index is None:
             return NOTHING
@@ -385,12 +462,18 @@ class Planner:
         )
 
     def _region(self, node: nodes.Region) -> Step:
-        index, score = self._index.shapes.get(node.field), self._scorer.plain
+        """Plan a GEOSHAPE query: the shapes whose bounds overlap the query's, tested by their exact relation.
+
+        DISJOINT finds all documents with a shape that does not intersect it.
+        """
+        index = self._index.shapes.get(node.field)
+        score = self._scorer.plain
         if index is None:
             if (field := self._index.definition.by_name.get(node.field)) and field.kind == GEOSHAPE:
                 require_libraries(field)
             return NOTHING
-        shape, is_disjoint = index.query_shape(node.shape), node.relation == b"DISJOINT"
+        shape = index.query_shape(node.shape)
+        is_disjoint = node.relation == b"DISJOINT"
         strip = index.strip_around(shape)
         near = steps.Predicate(strip.count, strip.ids, partial(index.are_near, shape), score)
         relate = partial(index.relate, b"INTERSECTS" if is_disjoint else node.relation, shape, self._check)
@@ -405,6 +488,7 @@ class Planner:
         )
 
     def _missing(self, node: nodes.Missing) -> Step:
+        """Plan `ismissing`. A field that has expired is missing too."""
         index = self._index.missing.get(node.field)
         if index is None:
             if node.field not in self._index.definition.by_name:
@@ -422,6 +506,7 @@ class Planner:
         return steps.Predicate(index.count, lambda: index.is_missing.nonzero()[0], index.is_missing.take, 0.0)
 
     def _vector_range(self, node: nodes.Similar) -> Step:
+        """Run VECTOR_RANGE right away, keep its distances, and return a step with its matches."""
         index = self._index.vectors.get(node.field)
         if index is None:
             return NOTHING

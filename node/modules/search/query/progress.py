@@ -23,9 +23,14 @@ from shoal.node.modules.search.index.postings import Postings
 from shoal.node.modules.search.index.search_index import SearchIndex
 from shoal.plugin import Call
 
-ATTEMPT_NS, BATCH_NS = 25_000_000, 4_000_000
+ATTEMPT_NS = 25_000_000
+"""How long an attempt may run before it gives up."""
+BATCH_NS = 4_000_000
+"""The time that one batch of documents should take."""
 MAX_PAUSED_LOOPS = 16
-FIRST_BATCH, MAX_BATCH = 512, 4096
+"""After this many pauses, an attempt no longer gives up."""
+FIRST_BATCH = 512
+MAX_BATCH = 4096
 
 PerDocument: TypeAlias = Callable[[Ids], Any]
 """Returns an integer from 0 on, or a boolean, for each id."""
@@ -37,6 +42,8 @@ _UNKNOWN = -1
 
 
 class UnfinishedError(Exception):
+    """An attempt has run out of time. `steps` finishes the loop that it was in, and notes the results."""
+
     def __init__(self, steps: Iterator[None]) -> None:
         self.steps = steps
 
@@ -45,15 +52,18 @@ class Notes:
     """Results by id. They hold for the documents that have not changed since this object was made."""
 
     def __init__(self, index: SearchIndex) -> None:
-        self.index, self._writes = index, index.writes
+        self.index = index
+        self._writes = index.writes
         self.results: Any = np.full(len(index.keys), _UNKNOWN, np.int32)
 
     def unchanged(self, ids: Ids) -> Mask:
+        """Return for each id whether its document is still there, and has not changed since."""
         serials = self.index.serials  # an index that has been empty may have fewer ids, but only newer ones
         serials = serials.take(ids, mode="clip") if len(serials) else np.zeros_like(ids)
         return (serials > 0) & (serials <= self._writes)
 
     def of(self, ids: Ids) -> Ids:
+        """Return the noted result for each id, or `_UNKNOWN` if there is none or it is outdated."""
         results: Ids = np.where(self.unchanged(ids), self.results.take(ids, mode="clip"), _UNKNOWN)
         return results
 
@@ -62,12 +72,20 @@ class Progress:
     """What the earlier attempts at one query have found. A `subject` names a loop in all attempts."""
 
     def __init__(self, call: Call, check: Callable[[], None]) -> None:
-        self._call, self._clock_ns, self.check = call, call.clock_ns, check
-        self._keyspace, self.began_ms = call.keyspace, call.keyspace.now_ms
+        self._call = call
+        self._clock_ns = call.clock_ns
+        self.check = check
+        self._keyspace = call.keyspace
+        self.began_ms = call.keyspace.now_ms
         self._ends_ns: int | None = None
-        self._paused_loops, self._batch = 0, FIRST_BATCH
+        """When the current attempt must give up, or None if it need not."""
+        self._paused_loops = 0
+        self._batch = FIRST_BATCH
+        """How many documents the next batch has."""
         self._notes: dict[Hashable, Notes] = {}
+        """By subject: the results of `for_documents` loops that have paused."""
         self._combined: dict[Hashable, Notes] = {}
+        """By subject: the results of `noted` tasks that have paused."""
         self._terms: dict[tuple[Hashable, Postings], tuple[list[bytes], list[bytes]]] = {}
         """The terms that were found, and those that the index has got since the search for them began."""
         self._pattern_limits: tuple[int, int | None] | None = None
@@ -84,23 +102,28 @@ class Progress:
         return self._keyspace.now_ms
 
     def begin_attempt(self) -> int:
-        """Without this call, `UnfinishedError` is never raised. Returns the time."""
+        """Start the time of an attempt, and return the clock. Without this call, no loop gives up."""
         now_ns = self._clock_ns()
         self._ends_ns = now_ns + ATTEMPT_NS if self._paused_loops < MAX_PAUSED_LOOPS else None
         return now_ns
 
     def close(self) -> None:
+        """Forget all notes, and stop following the index's changes."""
         for (_, postings), (_, new) in self._terms.items():
             del postings.new_terms[id(new)]
         for notes in self._notes.values():
             notes.index.rewrite_readers.discard(self._forget)
-        self._terms, self._notes, self._combined = {}, {}, {}
+        self._terms = {}
+        self._notes = {}
+        self._combined = {}
 
     @property
     def has_attempts(self) -> bool:
+        """Whether the query runs in attempts, and so may pause."""
         return self._ends_ns is not None or self._paused_loops > 0
 
     def _must_pause(self) -> bool:
+        """Return whether the attempt has run out of time. If so, count the pause that must follow."""
         if self._ends_ns is None or self._clock_ns() <= self._ends_ns:
             return False
         self._paused_loops += 1
@@ -109,13 +132,18 @@ class Progress:
     # --- documents ---------------------------------------------------------------------------------
 
     def for_documents(self, subject: Hashable, index: SearchIndex, ids: Ids, compute: PerDocument) -> Ids:
+        """Return `compute`'s result for each id. It runs in batches, for those that have no valid note.
+
+        If the attempt runs out of time, this raises `UnfinishedError` with steps that note the other results.
+        """
         notes = self._notes.get(subject)
         if notes is None and 0 < len(ids) <= self._batch:
             return np.array(self._computed(compute, ids, False), np.int64)
         results = np.full(len(ids), _UNKNOWN, np.int64) if notes is None else notes.of(ids)
         unknown = (results == _UNKNOWN).nonzero()[0]
         while len(unknown):
-            some, unknown = unknown[: self._batch], unknown[self._batch :]
+            some = unknown[: self._batch]
+            unknown = unknown[self._batch :]
             results[some] = self._computed(compute, ids[some], len(unknown) > 0)
             if len(unknown) and self._must_pause():
                 notes = self._notes[subject] = Notes(index)
@@ -125,21 +153,30 @@ class Progress:
         return results
 
     def _forget(self, id_: int) -> None:
-        """SORTBY may read the document itself, where case and punctuation count."""
+        """Discard the notes about a document that was written, although the index did not change.
+
+        SORTBY may read the document itself, where case and punctuation count.
+        """
         for notes in self._notes.values():
             notes.results[id_ : id_ + 1] = _UNKNOWN
 
     def _noting(self, notes: Notes, ids: Ids, compute: PerDocument) -> Iterator[None]:
+        """Compute and note the results for the ids that are unchanged, with a pause after each batch."""
         while len(ids):
-            some, ids = ids[: self._batch], ids[self._batch :]
+            some = ids[: self._batch]
+            ids = ids[self._batch :]
             if len(some := some[notes.unchanged(some)]):
                 notes.results[some] = self._computed(compute, some, len(ids) > 0)
             yield
 
     def _computed(self, compute: PerDocument, ids: Ids, has_more: bool) -> Any:
-        """Documents may be long, so the size of the next batch follows the time that this one takes."""
+        """Run `compute` for one batch.
+
+        Documents may be long, so the size of the next batch follows the time that this one takes.
+        """
         self.check()
-        began_ns, results = self._clock_ns(), compute(ids)
+        began_ns = self._clock_ns()
+        results = compute(ids)
         if has_more:
             self._batch = min(len(ids) * BATCH_NS // (self._clock_ns() - began_ns + 1) + 1, MAX_BATCH)
         return results
@@ -147,7 +184,11 @@ class Progress:
     # --- operands ----------------------------------------------------------------------------------
 
     def noted(self, subject: Hashable, index: SearchIndex, tasks_for: Callable[[Notes], Tasks]) -> Notes:
-        """Return the notes that the tasks write. A task may run into another long loop before it writes."""
+        """Run the tasks that `tasks_for` gives, and return the notes that they write.
+
+        If the attempt runs out of time, this raises `UnfinishedError` with steps that run the remaining
+        tasks. A later attempt then gets the finished notes.
+        """
         if subject in self._combined:
             return self._combined[subject]
         notes = Notes(index)
@@ -161,6 +202,11 @@ class Progress:
         return notes
 
     def _running(self, tasks: Tasks) -> Iterator[None]:
+        """Run the tasks with a pause after each.
+
+        A task may give up in a long loop of its own before it writes. Then that loop's steps run, and the
+        task is repeated.
+        """
         for task in tasks:
             while True:
                 self.begin_attempt()
@@ -176,11 +222,16 @@ class Progress:
     # --- terms -------------------------------------------------------------------------------------
 
     def terms(self, subject: Hashable, postings: Postings, search: TermSearch) -> list[bytes]:
-        """Some of the terms may be gone from the index."""
+        """Return the terms that `search` finds in the postings. Some may be gone from the index.
+
+        If the attempt runs out of time, this raises `UnfinishedError` with steps that finish the search. A
+        later attempt then searches only the terms that have been added since.
+        """
         if (noted := self._terms.get((subject, postings))) is not None:
             found, new = noted
             return sorted(dict.fromkeys(chain(found, *search(SortedList(new)))))
-        found, batches = [], search(postings.terms)
+        found = []
+        batches = search(postings.terms)
         for number, some in enumerate(batches):
             self.check()
             found += some

@@ -33,33 +33,43 @@ class _Words:
     def __init__(self, words: set[bytes]) -> None:
         self.words = words
         self.initials = np.zeros(256, np.bool_)
+        """By byte: whether a word begins with it. That rules out most words before they are compared."""
         self.initials[[(word or BETWEEN_WORDS)[0] for word in words]] = True
 
 
 class _Text:
-    """One field of several documents."""
+    """One field of several documents, as one string. Its words are numbered through all documents."""
 
     def __init__(self, texts: list[bytes]) -> None:
         self._data = data = _AFTER_DOCUMENT.join([*texts, BETWEEN_WORDS])
         letters = np.frombuffer(data, np.uint8)
         self._starts = (letters == BETWEEN_WORDS[0]).nonzero()[0] + 1
+        """By a word's number: its offset in `_data`."""
         self._initials = letters.take(self._starts[:-1])
         self._gaps = (self._initials == BETWEEN_VALUES[0]).nonzero()[0]
+        """The numbers of the markers between the values of a JSON array."""
         self._ends = (self._initials == _AFTER_DOCUMENT[0]).nonzero()[0]
+        """The numbers of the markers after each document."""
         ends = self._positions(self._ends)
         self._firsts = np.concatenate(([0], ends[:-1] + 1))
+        """By document: the position of its first word."""
         self.lengths = ends - self._firsts
 
     def _positions(self, numbers: Ids) -> Ids:
+        """Convert the numbers of words to positions, which jump ahead at each gap between two values."""
         if not len(self._gaps):
             return numbers
         gaps: Ids = self._gaps.searchsorted(numbers)
         return numbers + gaps * (_SLOP_BETWEEN_VALUES - 1)
 
     def find(self, wanted: _Words, origins: Ids) -> Ids:
-        """Return the spots in order. `origins` has the spot at which each document's field starts."""
+        """Return the spots of the wanted words, in order.
+
+        `origins` has the spot at which each document's field starts.
+        """
         numbers = wanted.initials.take(self._initials).nonzero()[0]
-        starts, ends = self._starts[numbers].tolist(), (self._starts[numbers + 1] - 1).tolist()
+        starts = self._starts[numbers].tolist()
+        ends = (self._starts[numbers + 1] - 1).tolist()
         is_wanted = word_loops.are_among(self._data, starts, ends, wanted.words)
         numbers = numbers[np.frombuffer(is_wanted, np.bool_)]
         shifts: Ids = (origins - self._firsts)[self._ends.searchsorted(numbers)]
@@ -67,9 +77,10 @@ class _Text:
 
 
 class Proximity:
-    """Whether a document has a term of each place, with at most `slop` other words among them.
+    """Tests whether a document has a term of each place, with at most `slop` other words among them.
 
-    As in Redis, a field goes on where the one before it ends.
+    A *place* is a position in the query, with the terms that may stand there. As in Redis, a field goes on
+    where the one before it ends.
     """
 
     def __init__(
@@ -81,30 +92,42 @@ class Proximity:
         in_order: bool,
         check: Callable[[], None],
     ) -> None:
-        self._index, self._fields, self._places, self._check = index, fields, places, check
-        self._widest, self._in_order = int(min(slop + len(places) - 1, _MAX_DISTANCE)), in_order
+        self._index = index
+        self._fields = fields
+        self._places = places
+        self._check = check
+        self._widest = int(min(slop + len(places) - 1, _MAX_DISTANCE))
+        """The greatest distance between the first and the last word of a match."""
+        self._in_order = in_order
         self._words: dict[tuple[int, bool, bool], _Words] = {}
         """By the number of the place, and by whether the field has stems and sounds."""
         self._has_sounds = any(field.has_sounds for field in fields)
 
     def test(self, ids: list[int]) -> Mask:
+        """Return for each document whether its words are close enough. Each language is tested by itself."""
         index = self._index
         if index.has_one_language:
             return self._test(ids, None)
-        mask, languages = np.zeros(len(ids), np.bool_), [index.languages[id_] for id_ in ids]
+        mask = np.zeros(len(ids), np.bool_)
+        languages = [index.languages[id_] for id_ in ids]
         for language in set(languages) - {None}:
             numbers = [number for number, each in enumerate(languages) if each == language]
             mask[numbers] = self._test([ids[number] for number in numbers], language)
         return mask
 
     def _test(self, ids: list[int], language: bytes | None) -> Mask:
-        """Without a language, the index knows the words for each stem."""
+        """Do the work of `test` for documents of one language, in halves if their text is very long.
+
+        Without a language, all have the index's, whose postings know the words for each stem. Otherwise those
+        are collected from the texts.
+        """
         self._check()
         columns = [[field.words[id_] or BETWEEN_WORDS for id_ in ids] for field in self._fields]
         if len(ids) > 1 and sum([sum(map(len, column)) for column in columns]) > MAX_JOINED_BYTES:
             halves = ids[: len(ids) // 2], ids[len(ids) // 2 :]
             return np.concatenate([self._test(half, language) for half in halves])
-        texts, origins = [], np.arange(len(ids)) << _POSITION_BITS
+        texts = []
+        origins = np.arange(len(ids)) << _POSITION_BITS
         for column in columns:
             texts.append((text := _Text(column), origins))
             origins = origins + text.lengths
@@ -118,6 +141,7 @@ class Proximity:
             self._words.clear()
 
         def spots(place: int) -> Ids:
+            """Return the spots at which the words of a place stand, in all fields and in order."""
             self._check()
             found = [
                 text.find(self._wanted(place, field, forms, sounding), first)
@@ -130,6 +154,7 @@ class Proximity:
         return mask
 
     def _wanted(self, place: int, field: TextField, forms: _Forms, sounding: _Forms) -> _Words:
+        """Return the words that satisfy a place in a field: its terms, and words with its stem or sound."""
         key = place, field.is_stemmed, field.has_sounds
         if key not in self._words:
             words: set[bytes] = set()
@@ -156,7 +181,8 @@ class Proximity:
             for each in others:
                 ends = _following(each, ends + 1)
                 is_close = ends - starts <= self._widest
-                starts, ends = starts[is_close], ends[is_close]
+                starts = starts[is_close]
+                ends = ends[is_close]
             return starts
         near = [
             first,
@@ -182,6 +208,7 @@ def _following(spots: Ids, lowest: Ids) -> Ids:
 
 
 def _forms_among(columns: list[list[bytes]], term_of: Callable[[bytes], bytes]) -> _Forms:
+    """Return a function that gives those words of the texts which `term_of` maps to some term."""
     forms: dict[bytes, list[bytes]] = {}
     for word in set(b"".join(map(b"".join, columns)).split(BETWEEN_WORDS)):
         forms.setdefault(term_of(word), []).append(word)

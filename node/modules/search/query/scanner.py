@@ -25,6 +25,7 @@ _NUMBER = rb"[+-]?\d*+\.\d++(?:[eE][+-]?\d++)?|[+-]\d++(?:[eE][+-]?\d++)?|\d++[e
 _DOUBLE_QUOTED = rb'"(?:[^"\\]++|\\.)*+"'
 _SINGLE_QUOTED = rb"'(?:[^'\\]++|\\.)*+'"
 _SYMBOLS = rb"=>|[|(){}\[\]:;~*%\"-]"
+# What a token is in dialect 1, and in the later dialects.
 _TOKENS_1 = re.compile(
     rb"[@$]%s|\*?(?:%s|%s)\*?|%s|%s" % (TERM, _NUMBER, TERM, _DOUBLE_QUOTED, _SYMBOLS), re.DOTALL
 )
@@ -42,12 +43,13 @@ QUOTES = b"\"'"
 
 
 class Scanner:
-    """`token` is the next one."""
+    """The tokens of one query, and a position among them. `token` is the next one."""
 
     def __init__(self, text: bytes, dialect: int, parameters: Mapping[bytes, bytes]) -> None:
         if len(text) > MAX_QUERY_BYTES:
             raise CommandError(f"The query is longer than {MAX_QUERY_BYTES} bytes")
-        self._source, self._parameters = text, parameters
+        self._source = text
+        self._parameters = parameters
         self.dialect = dialect
         self._pattern = _TOKENS_1 if dialect == 1 else _TOKENS_2
         tokens: list[bytes] = self._pattern.findall(text)
@@ -60,7 +62,10 @@ class Scanner:
         self.token = self._tokens[0]
 
     def _matches(self) -> Iterator[re.Match[bytes]]:
-        """A comparison needs a field before it. Elsewhere, as in `a<b`, it is punctuation."""
+        """Yield the match of each token in the query.
+
+        A comparison needs a field before it. Elsewhere, as in `a<b`, it is punctuation.
+        """
         previous = END
         for match in self._pattern.finditer(self._source):
             if match[0] not in COMPARISONS or previous[0] == AT or previous in COMPARISONS:
@@ -68,6 +73,7 @@ class Scanner:
                 yield match
 
     def take(self) -> bytes:
+        """Return the next token, and move past it. Raises a syntax error at the end."""
         token = self.token
         if token is END:
             raise self.error()
@@ -76,6 +82,7 @@ class Scanner:
         return token
 
     def skip(self, symbol: bytes) -> bool:
+        """Move past the next token if it is this symbol, and return whether it was."""
         if self.token != symbol:
             return False
         self._position += 1
@@ -83,6 +90,7 @@ class Scanner:
         return True
 
     def expect(self, symbol: bytes) -> None:
+        """Move past this symbol, or raise a syntax error if it is not next."""
         if self.token != symbol:
             raise self.error()
         self._position += 1
@@ -97,7 +105,8 @@ class Scanner:
 
     def error(self, reason: str = "Syntax error") -> CommandError:
         """Describe the next token as Redis does: with its offset, and the last word up to there."""
-        offset, near = 0, b""
+        offset = 0
+        near = b""
         for _, match in zip(range(self._position + 1), self._matches(), strict=False):
             offset = match.start()
             if match[0] not in SYMBOLS and (self.dialect > 1 or match[0][0] not in QUOTES):
@@ -105,7 +114,9 @@ class Scanner:
         if self.token == b"=>" and not near:  # KNN in dialect 1. Many guides quote this error.
             near = self._source[offset + 1 : offset + 3]
         elif self.token == b"=>" and self.dialect > 1 and self._source.startswith(b"=>[", offset):
-            offset, near = offset + 2, b">["  # the filter of KNN lacks its parentheses
+            # The filter of KNN lacks its parentheses.
+            offset += 2
+            near = b">["
         return CommandError(f"{reason} at offset {offset} near {shown(near)}")
 
     def is_at_word(self) -> bool:
@@ -114,18 +125,23 @@ class Scanner:
         return token not in SYMBOLS and token[0] not in b"@*\"'" and not _is_marked(token)
 
     def is_at_clinging(self) -> bool:
-        """Whether a number, a parameter or a pattern is next."""
+        """Return whether a number, a parameter or a pattern is next.
+
+        In dialect 2, such a token still belongs to the operand of a preceding `@field:`, `-` or `~`.
+        """
         token = self.token
         if token in SYMBOLS:
             return token == b"%"
         return token[0] in b"$*" or _is_marked(token) or _WHOLE_NUMBER.fullmatch(token) is not None
 
     def word(self) -> bytes:
+        """Read a word, a number or a parameter, and return its value without escapes."""
         if not self.is_at_word() or (self.dialect == 1 and self.token[0] == DOLLAR):
             raise self.error()
         return self._value(self.take())
 
     def field(self) -> bytes:
+        """Read `@name`, and return the name."""
         if self.token[0] != AT:
             raise self.error()
         return unescaped(self.take()[1:])
@@ -141,11 +157,16 @@ class Scanner:
         return self.take()[1:]
 
     def number(self, complaint: str = "") -> float:
+        """Read a number or a numeric parameter, with any minus signs before it.
+
+        If a parameter is not a number, the error begins with the `complaint`, if there is one.
+        """
         sign = 1
         while self.skip(b"-"):
             sign = -sign
         if self.token[0] == DOLLAR:
-            name, text = self.token, self.word()
+            name = self.token
+            text = self.word()
             if (number := to_number(text)) is None:
                 raise CommandError(f"{complaint}: {shown(text)}") if complaint else not_a_number(name, text)
         elif (number := to_number(self.token)) is None:
@@ -167,7 +188,8 @@ class Scanner:
         if token.startswith(b"w'"):
             text = self.take()[2:-1]
             return Pattern("WILDCARD", self._parameter(text) if text.startswith(b"$") else text, fields)
-        leads, trails = token[0] == STAR, _ends_with_star(token)
+        leads = token[0] == STAR
+        trails = _ends_with_star(token)
         if not leads and not trails:
             return None
         body = self.take()[leads : len(token) - trails]
@@ -178,6 +200,7 @@ class Scanner:
         return unescaped(self._parameter(token) if token[0] == DOLLAR else token)
 
     def _parameter(self, token: bytes) -> bytes:
+        """Return the value of `$name`, and count it toward `MAX_PARAMETER_BYTES`. Dialect 1 has none."""
         if self.dialect == 1:
             raise self.error()
         value = self._parameters.get(token[1:])
@@ -194,9 +217,10 @@ def not_a_number(token: bytes, value: bytes) -> CommandError:
 
 
 def _is_marked(token: bytes) -> bool:
+    """Return whether a token is a pattern, because it ends with a star or has the form `w'...'`."""
     return token[-1] in b"*'" and (token.startswith(b"w'") or _ends_with_star(token))
 
 
 def _ends_with_star(token: bytes) -> bool:
-    """The star is part of the word if an odd number of backslashes stands before it."""
+    """Return whether a token ends with a star that no odd number of backslashes escapes."""
     return token[-1] == STAR and (len(token) - len(token[:-1].rstrip(b"\\"))) % 2 == 1

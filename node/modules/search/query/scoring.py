@@ -15,12 +15,17 @@ Scores: TypeAlias = Numbers | float
 """One for each id, or one for all."""
 
 _K1 = 1.2
+"""BM25's k1, which sets how soon a term's frequency saturates."""
 
 
 class Scorer:
-    """DOCSCORE, which ignores the query. Queries that need no scores use it too."""
+    """The base of all scorers, and itself DOCSCORE, which ignores the query.
+
+    Queries that need no scores use it too.
+    """
 
     counts_terms = False
+    """Whether the score depends on the terms that match."""
     plain = 0.0
     """The score of a match that is not a term, such as a range."""
     add: np.ufunc = np.add
@@ -34,6 +39,7 @@ class Scorer:
         return 1.0
 
     def term(self, ids: Ids, frequencies: Any, rarities: Scores) -> Scores:
+        """Return one term's share of each document's score, from its frequency there and its IDF."""
         return 0.0
 
     def can_tally(self) -> bool:
@@ -45,9 +51,11 @@ class Scorer:
         return match_loops.Tally(ids, None, 0.0, 0.0).add(lists, shift, field_bits, 0, 0.0)
 
     def everything(self, ids: Ids) -> Scores:
+        """Return the scores for the query `*`, which counts as one term that each document has once."""
         return self.term(ids, 1, 1.0)
 
     def final(self, ids: Ids, scores: Scores) -> Scores:
+        """Turn the sums of the terms' scores into the scores that a reply shows."""
         return self.document_scores(ids)
 
     def document_scores(self, ids: Ids) -> Scores:
@@ -55,28 +63,34 @@ class Scorer:
 
 
 class Bm25(Scorer):
+    """BM25STD: Okapi BM25 with k1 = 1.2 and b = 0.75. In the formulas, 0.25 is 1 - b."""
+
     counts_terms = True
 
     def rarity(self, documents: int) -> float:
+        """Return the IDF of BM25 for a term that this many documents have."""
         return match_loops.rarity(documents, len(self.index.ids))
 
     def term(self, ids: Ids, frequencies: Any, rarities: Scores) -> Scores:
+        """Return each document's `idf * tf * (k1 + 1) / (tf + k1 * (1 - b + b * length / average))`."""
         text = self.index.text
-        relative: Scores = _K1 * 0.75
+        length_penalty: Scores = _K1 * 0.75
         if text.total_length:
-            relative = text.lengths[ids] * (relative * len(self.index.ids) / text.total_length)
-        scores: Scores = frequencies * (rarities * (_K1 + 1)) / (relative + (frequencies + _K1 * 0.25))
+            length_penalty = text.lengths[ids] * (length_penalty * len(self.index.ids) / text.total_length)
+        scores: Scores = frequencies * (rarities * (_K1 + 1)) / (length_penalty + (frequencies + _K1 * 0.25))
         return scores
 
     def can_tally(self) -> bool:
         return self.index.text.total_length > 0
 
     def tally(self, ids: Ids, lists: list[Any], shift: int, field_bits: int) -> tuple[Mask, Scores]:
-        text, total = self.index.text, len(self.index.ids)
+        text = self.index.text
+        total = len(self.index.ids)
         tally = match_loops.Tally(ids, text.lengths, _K1 * 0.75 * total / text.total_length, _K1 * 0.25)
         return tally.add(lists, shift, field_bits, total, _K1 + 1)
 
     def final(self, ids: Ids, scores: Scores) -> Scores:
+        """Multiply the scores by those of the documents, which are usually all 1."""
         factors = self.document_scores(ids)
         return scores if type(factors) is float and factors == 1 else scores * factors
 
@@ -87,10 +101,13 @@ class Bm25Tanh(Bm25):
 
 
 class TfIdf(Scorer):
+    """TFIDF: frequency times IDF, divided in the end by the document's highest frequency."""
+
     counts_terms = True
     plain = 1.0
 
     def rarity(self, documents: int) -> float:
+        """Return the IDF as Redis computes it for TFIDF: a logarithm that is rounded down."""
         return float(math.floor(math.log2(1 + len(self.index.ids) / max(documents, 1))))
 
     def term(self, ids: Ids, frequencies: Any, rarities: Scores) -> Scores:
@@ -98,6 +115,7 @@ class TfIdf(Scorer):
         return scores
 
     def final(self, ids: Ids, scores: Scores) -> Scores:
+        """Multiply the scores by those of the documents, and normalize them by `divisors`."""
         divisors = np.maximum(self.divisors()[ids], 1.0) if self.index.text.fields else 1.0
         return scores * self.document_scores(ids) / divisors
 
@@ -106,6 +124,8 @@ class TfIdf(Scorer):
 
 
 class TfIdfByLength(TfIdf):
+    """TFIDF.DOCNORM: divides by the document's length instead."""
+
     def divisors(self) -> Any:
         return self.index.text.lengths
 
@@ -129,6 +149,8 @@ class FirstBm25(TfIdf):
 
 
 class DisMax(TfIdf):
+    """DISMAX: the plain frequencies of the terms. Of alternatives, only the best counts."""
+
     add = np.maximum
 
     def rarity(self, documents: int) -> float:
@@ -139,7 +161,7 @@ class DisMax(TfIdf):
 
 
 class Hamming(Scorer):
-    """It compares payloads, which the index lacks. See `payloads.py`."""
+    """Selects HAMMING, which compares payloads. The index lacks those, so `rows/payloads.py` does that."""
 
 
 SCORERS: dict[bytes, type[Scorer]] = {

@@ -41,15 +41,20 @@ _ENTRIES_PER_CALL = 200
 
 
 class Step:
-    """Matches nothing. A subclass overrides `find`, and `test` if it can do better than this."""
+    """The base of all steps. By itself, it matches nothing.
+
+    A subclass overrides `find`, and `test` if it can do better than looking the ids up in what it finds.
+    """
 
     estimate = 0
-    """At least the number of documents that match."""
+    """An upper bound on the number of documents that match."""
 
     def find(self) -> Found:
+        """Return all documents that match, and their scores."""
         return NO_IDS, 0.0
 
     def test(self, ids: Ids) -> Tested:
+        """Return which of these documents match, and their scores."""
         found, scores = self.find()
         mask, places = locate(ids, found)
         return mask, picked(scores, places) if len(found) else 0.0
@@ -59,6 +64,7 @@ NOTHING = Step()
 
 
 def picked(scores: Scores, selection: Any) -> Scores:
+    """Return the selected scores. A single score stands for all documents, and so stays as it is."""
     return scores[selection] if isinstance(scores, np.ndarray) else scores
 
 
@@ -77,7 +83,7 @@ def locate(ids: Ids, among: Ids) -> tuple[Mask, Ids]:
 
 
 def merged(ids: Ids, scores: Scores, add: Add) -> Found:
-    """Combine the scores of equal ids."""
+    """Return the distinct ids, and for each the combination of its scores by `add`, or else the first."""
     if len(ids) < 2:
         return ids, scores
     order = ids.argsort(kind="stable")
@@ -97,23 +103,38 @@ class Given(Step):
     """Documents that are known when the plan is made."""
 
     def __init__(self, ids: Ids, score: float) -> None:
-        self._ids, self._score, self.estimate = ids, score, len(ids)
+        self._ids = ids
+        self._score = score
+        self.estimate = len(ids)
 
     def find(self) -> Found:
         return self._ids, self._score
 
 
 class Terms(Step):
-    """Any of some tags or words. A word must be in a field with a bit in `field_bits`, unless that is 0."""
+    """Matches the documents that have any of some tags or words.
+
+    A word must be in a field with a bit in `field_bits`, unless that is 0.
+    """
 
     def __init__(
         self, postings: Postings, terms: list[bytes], field_bits: int, scorer: Scorer, add: Add
     ) -> None:
-        self.postings, self.field_bits, self._scorer, self.add = postings, field_bits, scorer, add
+        self.postings = postings
+        self.field_bits = field_bits
+        self._scorer = scorer
+        self.add = add
+        # Only the terms that the index has, the number of documents for each, and the sum of those.
         self.terms, self._counts, self.estimate = postings.present(terms)
 
     def find(self) -> Found:
-        postings, scorer, counts = self.postings, self._scorer, self._counts
+        """Read all entries of the terms, and combine the scores of a document that has several.
+
+        A few entries go through the compiled loops, and more through numpy.
+        """
+        postings = self.postings
+        scorer = self._scorer
+        counts = self._counts
         if self.estimate <= FEW and (lists := self._lists_to_tally()):
             ids = match_loops.ids_in(lists, postings.shift, self.field_bits)
             if not scorer.counts_terms:
@@ -125,17 +146,22 @@ class Terms(Step):
         scores: Scores = 0.0
         if scorer.counts_terms:
             rarities = list(map(scorer.rarity, counts))
-            scores = self._scores(
-                ids, entries, np.array(rarities).repeat(counts) if counts[1:] else rarities[0]
-            )
+            rarity_of_entry = np.array(rarities).repeat(counts) if counts[1:] else rarities[0]
+            scores = self._scores(ids, entries, rarity_of_entry)
         if self.field_bits:
             mask = (entries & self.field_bits).astype(np.bool_)
-            ids, scores = ids[mask], picked(scores, mask)
+            ids = ids[mask]
+            scores = picked(scores, mask)
         return merged(ids, scores, self.add) if counts[1:] else (ids, scores)
 
     def test(self, ids: Ids) -> Tested:
-        """Look each id up under each term, unless reading all entries is less work."""
-        postings, scorer, count = self.postings, self._scorer, len(self.terms)
+        """Return which of the documents have any of the terms, and their scores.
+
+        Look each id up under each term, unless reading all entries is less work.
+        """
+        postings = self.postings
+        scorer = self._scorer
+        count = len(self.terms)
         reads_all = (
             count > 1 and count * (len(ids) + _ENTRIES_PER_CALL) > self.estimate + _ENTRIES_PER_CALL * 3
         )
@@ -154,26 +180,36 @@ class Terms(Step):
             return mask, self._scores(ids, entries, scorer.rarity(self.estimate))
         rarities = np.array([[scorer.rarity(documents)] for documents in self._counts])
         scores = self._scores(ids, entries, rarities) * mask
+        # Without `add`, the first term that a document has gives its score.
         total = scores[mask.argmax(0), np.arange(len(ids))] if self.add is None else self.add.reduce(scores)
         return np.logical_or.reduce(mask), total
 
     def _lists_to_tally(self) -> list[array[int]] | None:
+        """Return the terms' entries if `Scorer.tally` can score them, as one term or a short sum."""
         is_short_sum = len(self.terms) <= (_MAX_TALLIED if self.add is np.add else 1)
         return self.postings.short_lists(self.terms) if is_short_sum and self._scorer.can_tally() else None
 
     def _scores(self, ids: Ids, entries: Ids, rarities: Scores) -> Scores:
+        """Score each entry. That of a word has its frequency in the low bits, and a tag counts once."""
         frequencies = (entries & MAX_FREQUENCY).astype(np.float64) if self.postings.shift else 1.0
         return self._scorer.term(ids, frequencies, rarities)
 
 
 class Group(Step):
-    """Synonyms. They are scored as one term, which occurs wherever one of them does."""
+    """Matches a group of synonyms. They are scored as one term, which occurs wherever one of them does.
+
+    The step `frequencies` gives that term's frequency as its score. If there is a step `in_fields`, a
+    document must match it too.
+    """
 
     def __init__(self, frequencies: Step, in_fields: Step | None, scorer: Scorer) -> None:
-        self._frequencies, self._in_fields, self._scorer = frequencies, in_fields, scorer
+        self._frequencies = frequencies
+        self._in_fields = in_fields
+        self._scorer = scorer
         self.estimate = frequencies.estimate
 
     def find(self) -> Found:
+        """Return the documents that have any of the synonyms. Their number gives the IDF."""
         ids, frequencies = self._frequencies.find()
         scores = self._scorer.term(ids, frequencies, self._scorer.rarity(len(ids)))
         if self._in_fields is None:
@@ -183,8 +219,13 @@ class Group(Step):
 
 
 class Between(Step):
+    """Matches the documents with a number from `low` to `high`, both included."""
+
     def __init__(self, numbers: NumericIndex, low: float, high: float, score: float) -> None:
-        self._numbers, self._low, self._high, self._score = numbers, low, high, score
+        self._numbers = numbers
+        self._low = low
+        self._high = high
+        self._score = score
         self._span = numbers.pairs.span(low, high)
         self.estimate = numbers.pairs.count(self._span)
 
@@ -202,7 +243,10 @@ class Predicate(Step):
     def __init__(
         self, estimate: int, candidates: Callable[[], Ids], test: Callable[[Ids], Mask], score: float
     ) -> None:
-        self.estimate, self._candidates, self._test, self._score = estimate, candidates, test, score
+        self.estimate = estimate
+        self._candidates = candidates
+        self._test = test
+        self._score = score
 
     def find(self) -> Found:
         ids = self._candidates()
@@ -213,8 +257,12 @@ class Predicate(Step):
 
 
 class All(Step):
+    """Matches every document. A function gives the scores."""
+
     def __init__(self, index: SearchIndex, scores: Callable[[Ids], Scores]) -> None:
-        self._index, self._scores, self.estimate = index, scores, len(index.ids)
+        self._index = index
+        self._scores = scores
+        self.estimate = len(index.ids)
 
     def find(self) -> Found:
         ids = self._index.all_ids()
@@ -225,45 +273,60 @@ class All(Step):
 
 
 class Intersection(Step):
+    """Matches what all children match, and adds their scores. The most selective child runs first."""
+
     def __init__(self, children: list[Step], check: Check) -> None:
         self._children = sorted(children, key=_ESTIMATE)
-        self._check, self.estimate = check, self._children[0].estimate
+        self._check = check
+        self.estimate = self._children[0].estimate
 
     def find(self) -> Found:
+        """Let the smallest child find, and narrow its matches down with each of the others."""
         ids, scores = self._children[0].find()
         for child in self._children[1:]:
             if not len(ids):
                 break
             self._check()
             mask, more = child.test(ids)
-            ids, scores = ids[mask], picked(scores + more, mask)
+            ids = ids[mask]
+            scores = picked(scores + more, mask)
         return ids, scores
 
     def test(self, ids: Ids) -> Tested:
+        """Test each child, and add up the scores."""
         mask, scores = self._children[0].test(ids)
         for child in self._children[1:]:
             self._check()
             matches, more = child.test(ids)
-            mask, scores = mask & matches, scores + more
+            mask = mask & matches
+            scores = scores + more
         return mask, scores
 
 
 class Union(Step):
+    """Matches what any child matches, and combines their scores with `add`."""
+
     def __init__(self, children: list[Step], add: Add, check: Check) -> None:
-        self._children, self._add, self._check = children, add, check
+        self._children = children
+        self._add = add
+        self._check = check
         self.estimate = sum([child.estimate for child in children])
 
     def find(self) -> Found:
-        found, unmerged = [], 0
+        """Collect the matches of all children, and merge them whenever `MAX_UNMERGED` have piled up."""
+        found = []
+        unmerged = 0
         for child in self._children:
             self._check()
             found.append(child.find())
             unmerged += len(found[-1][0])
             if unmerged > MAX_UNMERGED:
-                found, unmerged = [self._merged(found)], 0
+                found = [self._merged(found)]
+                unmerged = 0
         return self._merged(found)
 
     def _merged(self, found: list[Found]) -> Found:
+        """Merge several results into one, in which each document occurs once."""
         ids = np.concatenate([ids for ids, _ in found])
         if all(type(scores) is float and not scores for _, scores in found):
             return merged(ids, 0.0, self._add)
@@ -271,19 +334,25 @@ class Union(Step):
         return merged(ids, np.concatenate(spread), self._add)
 
     def test(self, ids: Ids) -> Tested:
+        """Test each child. Without `add`, a document keeps the score of the first child that it matches."""
         mask, scores = self._children[0].test(ids)
         scores = matching_only(scores, mask)
         for child in self._children[1:]:
             self._check()
             matches, more = child.test(ids)
-            mask, more = mask | matches, matching_only(more, matches if self._add else matches & ~mask)
+            more = matching_only(more, matches if self._add else matches & ~mask)
+            mask = mask | matches
             scores = (self._add or np.add)(scores, more) if isinstance(more, np.ndarray) else scores
         return mask, scores
 
 
 class Weighted(Step):
+    """Multiplies the scores of its child by a `$weight`."""
+
     def __init__(self, child: Step, weight: float) -> None:
-        self._child, self._weight, self.estimate = child, weight, child.estimate
+        self._child = child
+        self._weight = weight
+        self.estimate = child.estimate
 
     def find(self) -> Found:
         ids, scores = self._child.find()
@@ -295,12 +364,15 @@ class Weighted(Step):
 
 
 class Verified(Step):
-    """Keeps those matches of its child that `verify` accepts. That is for checks of the words' order."""
+    """Keeps those matches of its child that `verify` accepts, as for the order of words or an exact shape."""
 
     def __init__(self, child: Step, verify: Callable[[Ids], Mask]) -> None:
-        self._child, self._verify, self.estimate = child, verify, child.estimate
+        self._child = child
+        self._verify = verify
+        self.estimate = child.estimate
 
     def find(self) -> Found:
+        """Return those of the child's matches that `verify` accepts."""
         ids, scores = self._child.find()
         if not len(ids):
             return ids, scores
@@ -316,18 +388,25 @@ class Verified(Step):
 def with_exceptions(
     step: Step, tests: Sequence[Callable[[Ids], Mask]], plan: Callable[[Mask], Step], check: Check
 ) -> Step:
-    """A match for which some of the tests hold must also match the plan for just those."""
+    """Restrict a step: a match for which some of the `tests` hold must also match a stricter plan.
+
+    `plan` gets a flag for each test, and returns that plan. It is called once for each combination of results
+    that occurs.
+    """
 
     def verify(ids: Ids) -> Mask:
-        results, mask = np.empty((len(tests), len(ids)), np.bool_), np.ones(len(ids), np.bool_)
+        """Group the documents by the results of the tests, and test each group with its own plan."""
+        results = np.empty((len(tests), len(ids)), np.bool_)
+        mask = np.ones(len(ids), np.bool_)
         for number, test in enumerate(tests if len(ids) else ()):
             check()
             results[number] = test(ids)
-        left = np.flatnonzero(results.any(0))
-        while len(left):
+        remaining = np.flatnonzero(results.any(0))
+        while len(remaining):
             check()
-            is_alike = (results[:, left] == results[:, left[:1]]).all(0)
-            alike, left = left[is_alike], left[~is_alike]
+            is_alike = (results[:, remaining] == results[:, remaining[:1]]).all(0)
+            alike = remaining[is_alike]
+            remaining = remaining[~is_alike]
             mask[alike] = plan(results[:, alike[0]]).test(ids[alike])[0]
         return mask
 

@@ -13,7 +13,10 @@ KEY_NAME = b"__key"
 
 
 class Layout:
-    """It is kept with the options, so it must not keep a dropped definition alive."""
+    """What the rows of a search show, worked out once for its options and an index.
+
+    It is kept with the options, so it must not keep a dropped definition alive.
+    """
 
     def __init__(
         self,
@@ -25,12 +28,12 @@ class Layout:
         with_payloads: bool,
         expands_json: bool,
     ) -> None:
-        self._definition, self._all_distances = ref(definition), distances
-        self.is_json, self.is_whole, self.hidden = (
-            definition.is_json,
-            returned is None,
-            definition.hidden_fields,
-        )
+        """Resolve the paths and names of RETURN, which are in `returned`. None stands for whole documents."""
+        self._definition = ref(definition)
+        self._all_distances = distances
+        self.is_json = definition.is_json
+        self.is_whole = returned is None
+        self.hidden = definition.hidden_fields
         self.payload_field = definition.payload_field
         self.show_distance = exact if expands_json else rounded
         self.leader = (
@@ -38,8 +41,9 @@ class Layout:
             if sort_by is not None and self.is_whole and not self.is_json
             else None
         )
-        """The field that moves to the front."""
+        """The field of SORTBY, if it moves to the front of a whole hash."""
         if returned is None:
+            # A whole JSON document is one value, so the field of SORTBY is shown next to it.
             is_added = definition.is_json and sort_by in definition.by_name
             returned = [(sort_by, sort_by)] if sort_by and is_added else []
         else:

@@ -37,15 +37,19 @@ _JSON_UNITS = 16
 
 
 class Loader:
+    """Loads the columns that an aggregation needs, for one batch of documents at a time."""
+
     def __init__(
         self, query: QueryRequest, options: AggregateOptions, index: SearchIndex, feeds_groups: bool
     ) -> None:
-        db, entry = query.db, query.entry
-        self._db, self._index, self._budget = db, index, query.budget
-        self._is_filled = db.index_progress(entry) == 1
+        self._db = query.db
+        self._index = index
+        self._budget = query.budget
+        self._is_filled = query.db.index_progress(query.entry) == 1
         self._is_json = index.definition.is_json
         self._as_array = self._is_json and (query.dialect >= 3 or options.expands_json)
         self._sources = options.loads
+        """By the name of a column: the field or path that it comes from."""
         self._feeds_groups = feeds_groups
         self.names = list(options.loads)
         if options.loads_all and not options.is_grouped:
@@ -60,11 +64,14 @@ class Loader:
         """In one batch. That bounds a pause where large documents follow small ones."""
 
     def _has(self, name: bytes, is_implied: bool) -> bool:
-        """The index has only the first of several JSON values, and may have a string in lower case.
+        """Return whether the index can give a column, so that no document has to be read for it.
 
-        After FT.ALTER, it lacks the new fields of the documents that it has not read again.
+        The index has only the first of several JSON values, and may have a string in lower case. That is good
+        enough for a name that `is_implied`: one that a stage uses without LOAD. After FT.ALTER, the index
+        lacks the new fields of the documents that it has not read again.
         """
-        index, source = self._index, self._sources[name]
+        index = self._index
+        source = self._sources[name]
         if self._as_array or (self._is_json and not is_implied):
             return source == KEY
         if source in index.sort_values:
@@ -78,7 +85,8 @@ class Loader:
         """Return those of the columns that the index has. They share its strings, and so take no memory."""
         index = self._index
         columns: dict[bytes, Column] = {}
-        expiries, now_ms = index.expiries, self._db.keyspace.now_ms
+        expiries = index.expiries
+        now_ms = self._db.keyspace.now_ms
         for name in names:
             if name not in self._indexed:
                 continue
@@ -112,6 +120,7 @@ class Loader:
         return {name: columns[name] if name in columns else column_of(documents, name) for name in self.names}
 
     def _of_hashes(self, hashes: list[Any], name: bytes) -> Column:
+        """Read one column from hashes, and charge it to the budget. A hash that is gone gives None."""
         path, is_numeric = (b"", False) if name == EVERYTHING else self._path_of(name)
         column: list[Value] = []
         for start in range(0, len(hashes), _AT_ONCE):
@@ -125,11 +134,13 @@ class Loader:
         return column
 
     def _all_fields(self, fields: Any) -> list[bytes]:
+        """Return the alternating names and values of a hash, and charge them to the budget."""
         words = list(fields.flattened())
         self._count(4 + len(words), column_size(words))
         return words
 
     def _of_json(self, documents: list[Any], name: bytes) -> Column:
+        """Read one column from JSON documents, and charge it to the budget. One that is gone gives None."""
         read = self._json_reader(name)
         column: list[Value] = []
         for document in documents:
@@ -139,6 +150,7 @@ class Loader:
         return column
 
     def _json_reader(self, name: bytes) -> Callable[[JsonDocument], Any]:
+        """Return a function that reads this column's value from a JSON document."""
         if name == EVERYTHING:
             return lambda document: document.everything(self._as_array)
         path, is_numeric = self._path_of(name)
@@ -148,7 +160,10 @@ class Loader:
         return lambda document: _numeric(document.first(path)) if is_numeric else document.first(path)
 
     def _path_of(self, name: bytes) -> tuple[Any, bool]:
-        """A name that means nothing in JSON gets an invalid path, which finds nothing."""
+        """Return the path from which a column is read, and whether it has a number.
+
+        A name that means nothing in JSON gets an invalid path, which finds nothing.
+        """
         return source_of(self._index.definition, self._sources[name]) or (b"$[", False)
 
     def _count(self, work: int, size: int) -> None:
@@ -157,11 +172,15 @@ class Loader:
 
 
 def _numeric(value: Value) -> Value:
+    """Convert a string to a number if it is one."""
     return number if isinstance(value, bytes) and (number := to_number(value)) is not None else value
 
 
 def _with_all_values(path: bytes, is_sortable: bool, document: JsonDocument) -> Value:
-    """As in Redis, the only value of a SORTABLE field is shown without brackets."""
+    """Return a path's first value for the stages, together with the array of all values for the reply.
+
+    As in Redis, the only value of a SORTABLE field is shown without brackets.
+    """
     first, is_all = document.head(path)
     if is_sortable and is_all:
         return first

@@ -21,6 +21,8 @@ MAX_QUERY_TERMS = 1000
 
 
 class _Term(NamedTuple):
+    """A word, tag or group of synonyms of the query, with the name under which `matched_terms` lists it."""
+
     name: bytes
     postings: Postings
     spellings: list[bytes]
@@ -31,15 +33,19 @@ class _Term(NamedTuple):
 
 class MatchedTerms:
     def __init__(self, query: QueryRequest, options: Options) -> None:
-        self._index, self._budget = query.db.index_of(query.entry), query.budget
-        self._expander, self._progress = Expander(self._index, options), query.progress
-        self._terms, count = list[_Term](), 0
+        self._index = query.db.index_of(query.entry)
+        self._budget = query.budget
+        self._expander = Expander(self._index, options)
+        self._progress = query.progress
+        self._terms = list[_Term]()
+        count = 0
         for term in self._terms_of(query.root):
             self._terms.append(term)
             if (count := count + max(len(term.spellings), 1)) > MAX_QUERY_TERMS:
                 raise CommandError(f"The query has more than {MAX_QUERY_TERMS} terms for matched_terms")
 
     def column(self, ids: Ids) -> list[Value]:
+        """Return the names of the terms that each document has, or None. Equal lists share one array."""
         rows: list[tuple[bytes, ...]] = [()] * len(ids)
         for name, postings, spellings, bits in self._terms:
             having: set[int] = set()
@@ -53,6 +59,7 @@ class MatchedTerms:
         return list(map(arrays.get, rows))
 
     def _terms_of(self, node: nodes.Node | None) -> Iterator[_Term]:
+        """Yield the terms of a query, in its order. Those under a negation do not count."""
         if isinstance(node, nodes.And | nodes.Or):
             for child in node.children:
                 yield from self._terms_of(child)
@@ -66,7 +73,9 @@ class MatchedTerms:
                     yield _Term(tag, tags.postings, [tag], 0)
 
     def _words_of(self, node: nodes.Word | nodes.Phrase | nodes.Pattern) -> list[_Term]:
-        expander, postings = self._expander, self._index.text.postings
+        """Return the terms of a text node: its words with their expansions, and its groups of synonyms."""
+        expander = self._expander
+        postings = self._index.text.postings
         fields = expander.fields(node.fields)
         if not (bits := sum({field.bit for field in fields})):
             return []
@@ -81,6 +90,7 @@ class MatchedTerms:
         return terms
 
     def _spelled_out(self, value: bytes | nodes.Pattern, postings: Postings, keeps_case: bool) -> list[bytes]:
+        """Return the terms that a tag or a pattern stands for. The search ends beyond `MAX_QUERY_TERMS`."""
         if isinstance(value, bytes):
             return [value if keeps_case else lowered(value)]
         found: list[bytes] = []
@@ -94,6 +104,7 @@ class MatchedTerms:
 
 
 def _positions(postings: Postings, term: bytes, bits: int, ids: Ids) -> list[int]:
+    """Return the positions in `ids` of the documents that have a term, in a field of `bits` unless 0."""
     entries = postings.entries_at(term, ids)
     has_term = entries >> postings.shift == ids
     positions: list[int] = (has_term & (entries & bits != 0) if bits else has_term).nonzero()[0].tolist()

@@ -25,6 +25,8 @@ _HERE = object()
 
 @dataclass(slots=True)
 class Page:
+    """The encoded rows of one reply."""
+
     rows: Output
     count: int = 0
     is_last: bool = False
@@ -37,18 +39,24 @@ class Page:
 
 
 class Pager:
-    """Nothing that it refers to refers back to it. So its query ends as soon as it is dropped."""
+    """Produces the replies of one aggregation, page by page. `finish` may wrap the first of them.
+
+    Nothing that it refers to refers back to it. So its query ends as soon as it is dropped.
+    """
 
     def __init__(self, query: Aggregation, finish: Callable[[Reply], Reply] = lambda reply: reply) -> None:
-        self._query, self._finish = query, finish
+        self._query = query
+        self._finish = finish
         self._stream = _pages(query)
 
     def read(self, call: Call, id_: int = 0, size: int = 0) -> Steps:
+        """Return the steps that produce the next page. `id_` is the cursor's, or 0 for the first page."""
         if id_:
             self._query.begin_page(call, size)
         return self._go_on(call, id_)
 
     def _go_on(self, call: Call, id_: int) -> Steps:
+        """Run the query until it has a page, and return the reply, or until it must ask the shards."""
         try:
             item = yield from self._query.pull(self._stream)
             if isinstance(item, Ask):
@@ -60,11 +68,14 @@ class Pager:
             raise
 
     def _ask(self, call: Call, id_: int, ask: Ask) -> Reply:
+        """Send a round of the query to all shards, and go on once their answers are in `ask`."""
+
         def merge(answers: Answers) -> Reply:
             ask.answers = None if answers and answers[0] is _HERE else answers
             return call.run_in_steps(self._go_on(call, id_))
 
-        query, words = self._query, (*self._query.words, *ask.options)
+        query = self._query
+        words = (*self._query.words, *ask.options)
         former = None if query.former_part is None else (query.former_part, *words)
         return ask_shards(
             call,
@@ -77,6 +88,7 @@ class Pager:
         )
 
     def _results(self, call: Call, page: Page) -> Reply:
+        """Return a page's rows with the total count, in the form of the client's protocol."""
         query = self._query
         if call.protocol == 2:
             count = 1 + page.count * items_per_row(query.options)
@@ -86,16 +98,20 @@ class Pager:
         return results | {b"format": b"EXPAND"} if query.options.expands_json else results
 
     def _reply(self, call: Call, id_: int, page: Page) -> Reply:
-        reply, has_cursor = self._results(call, page), self._query.options.cursor is not None
+        """Return the reply for a page. With WITHCURSOR it has the cursor's id, which is 0 after the last."""
+        reply = self._results(call, page)
+        has_cursor = self._query.options.cursor is not None
         if page.is_last or not has_cursor:
             self._stream.close()
             return self._finish([reply, 0] if has_cursor else reply)
-        finish, self._finish = self._finish, lambda reply: reply
+        finish = self._finish
+        self._finish = lambda reply: reply
         return finish([reply, self.keep(call, id_)])
 
     def keep(self, call: Call, id_: int = 0) -> int:
-        """Let FT.CURSOR read on. Returns the cursor's id."""
-        cursors, name = call.module_data(Catalog).cursors, self._query.definition.name
+        """Register the query as a cursor for FT.CURSOR, and return its id. An `id_` of 0 gets a new one."""
+        cursors = call.module_data(Catalog).cursors
+        name = self._query.definition.name
         assert self._query.options.cursor is not None
         if not id_:
             check_room_for_cursors(call, name, 1)
@@ -110,14 +126,18 @@ def check_room_for_cursors(call: Call, index: bytes, count: int) -> None:
 
 
 def _pages(query: Aggregation) -> Generator[Any, None, None]:
-    """A full page waits for one more row, so that the last page can say that it is."""
+    """Encode the query's rows, and yield each `Page`. Pauses and requests to the shards are passed on.
+
+    A full page waits for one more row, so that the last page can say that it is the last.
+    """
     page = Page.of(query)
     try:
         for batch in query.rows():
             if type(batch) is not Batch:
                 yield batch
                 continue
-            start, most = 0, rows_per_batch(16 * len(batch.columns)) // 4
+            start = 0
+            most = rows_per_batch(16 * len(batch.columns)) // 4
             while start < batch.count:
                 if page.count >= query.page_size:
                     query.budget.release(page.rows.size)
@@ -134,14 +154,17 @@ def _pages(query: Aggregation) -> Generator[Any, None, None]:
 
 
 def ft_cursor(call: Call, action: bytes, name: bytes, number: bytes, *options: bytes) -> Reply:
-    catalog, id_ = call.module_data(Catalog), to_count(number)
+    """Run FT.CURSOR READ, DEL or GC. Each first drops the cursors that have been idle for too long."""
+    catalog = call.module_data(Catalog)
+    id_ = to_count(number)
     if id_ is None:
         raise CommandError("Bad cursor ID")
     count = len(catalog.cursors.by_id)
     catalog.cursors.drop_idle(call.now_ms)
     if action.upper() == b"GC":
         return count - len(catalog.cursors.by_id)
-    cursor, entry = catalog.cursors.by_id.get(id_), entry_to_query(call, name)
+    cursor = catalog.cursors.by_id.get(id_)
+    entry = entry_to_query(call, name)
     if cursor is not None and (entry is None or entry.definition.name != cursor.index):
         cursor = None
     if action.upper() == b"DEL":
@@ -154,11 +177,13 @@ def ft_cursor(call: Call, action: bytes, name: bytes, number: bytes, *options: b
     size = _page_size(options)
     if cursor is None:
         raise CommandError("Cursor not found")
+    # `Pager.keep` registers the cursor again if further rows remain.
     del catalog.cursors.by_id[id_]
     return call.run_in_steps(cursor.read(call, id_, size))
 
 
 def _page_size(options: Sequence[bytes]) -> int:
+    """Parse the options of FT.CURSOR READ. Returns its COUNT, or 0 if there is none."""
     words = Words(options)
     if words.skip(b"MAXIDLE"):  # redis-py can send it. As in Redis, the cursor keeps its idle time.
         words.number("MAXIDLE")

@@ -12,7 +12,9 @@ from shoal.plugin import Budget, Database
 
 def hamming_scores(db: Database, index: SearchIndex, ids: Ids, payload: bytes, budget: Budget) -> Numbers:
     """Return 1 / (1 + the bits that differ), or 0 for a payload of another length."""
-    scores, path, bits = np.zeros(len(ids)), index.definition.payload_field, int.from_bytes(payload)
+    scores = np.zeros(len(ids))
+    path = index.definition.payload_field
+    bits = int.from_bytes(payload)
     if path is None or not payload:
         return scores
     for number, id_ in enumerate(ids.tolist()):

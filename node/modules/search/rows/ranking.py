@@ -13,8 +13,11 @@ from shoal.node.modules.search.index.loops import FEW, match_loops
 from shoal.node.modules.search.index.parts import Ids, Mask, Numbers
 
 _SORTED_WHOLE = 128
+"""Up to this many matches, sorting all is quicker than partitioning them."""
 MAX_INSERTED = 20
+"""The compiled loops use an insertion sort, which suits only this many results."""
 _RESERVES = 16
+"""How many more than the wanted documents each heat ranks."""
 
 
 def first_by_number(numbers: NDArray[np.floating[Any]] | None, serials: Ids, count: int) -> Ids:
@@ -30,10 +33,13 @@ def first_by_number(numbers: NDArray[np.floating[Any]] | None, serials: Ids, cou
     partitioned = numbers.copy()
     partitioned.partition(count - 1)
     last = partitioned[count - 1]
+    # `last` is the greatest number that is wanted. If it is NaN, which differs from itself, all are kept.
     kept = (numbers <= last).nonzero()[0] if last == last else np.arange(len(serials))
+    # Many tie with `last`, so choose among those by their serials before the sort.
     if len(kept) > count + _SORTED_WHOLE:
         is_better = numbers[kept] < last if last == last else ~np.isnan(numbers)
-        better, equal = kept[is_better], kept[~is_better]
+        better = kept[is_better]
+        equal = kept[~is_better]
         kept = np.concatenate((better, equal[first_by_number(None, serials[equal], count - len(better))]))
     return kept[np.lexsort((serials[kept], numbers[kept]))[:count]]
 
@@ -69,20 +75,20 @@ def ranks_of(values: Sequence[Any], is_descending: bool) -> Numbers:
 
 
 class Heats:
-    """Sorts many documents in small groups, so that only the best of each need to be compared at the end.
+    """Ranks many documents in batches, so that only the best of each need to be compared at the end.
 
-    Some may be gone by then, so each heat also ranks reserves. All others share its last place.
+    As in a race, each batch is a *heat*. Some documents may be gone by the end, so each heat also ranks
+    reserves. All others share its last place.
     """
 
     def __init__(self, count: int) -> None:
-        self._ranked, self._heats = count + _RESERVES, 0
+        self._ranked = count + _RESERVES
+        self._heats = 0
 
     def run(self, values: Sequence[Any], serials: Ids, is_descending: bool) -> Ids:
-        """Return a number for each document, which tells its heat and its place."""
-        places, best = (
-            np.full(len(serials), self._ranked),
-            first_by_value(values, serials, self._ranked, is_descending),
-        )
+        """Rank one batch. Returns a number for each document, which encodes its heat and its place there."""
+        places = np.full(len(serials), self._ranked)
+        best = first_by_value(values, serials, self._ranked, is_descending)
         places[best] = np.arange(len(best))
         self._heats += 1
         numbers: Ids = (self._heats - 1) * (self._ranked + 1) + places

@@ -46,8 +46,12 @@ _NO_FLAGS: Mask = np.zeros(0, np.bool_)
 
 
 class Reader:
+    """Reads the matches of one round in batches, and sets aside those that change before they are read."""
+
     def __init__(self, index: SearchIndex, ids: Ids, visibility: Visibility, budget: Budget) -> None:
-        self.index, self.visibility, self._budget = index, visibility, budget
+        self.index = index
+        self.visibility = visibility
+        self._budget = budget
         self.most_work = math.inf
         """Once the budget has spent more, the unread matches are set aside."""
         self.total = len(ids)
@@ -62,6 +66,7 @@ class Reader:
         self._given: dict[bytes, Numbers] = {}
 
     def _track_unread(self) -> None:
+        """Start to record which matches are unread, which is needed before the first pause."""
         (ids,) = self._runs
         self._hold(4 * len(ids) + self._dense_bytes(1))
         self._runs = [ids.astype(np.int32)]
@@ -69,7 +74,7 @@ class Reader:
         self._is_unread[ids] = True
 
     def _dense_bytes(self, each: int) -> int:
-        """An array by id takes memory only where it is written."""
+        """Estimate the memory of an array by id with `each` bytes per element. Only written pages count."""
         return min(each * len(self.index.keys), _PAGE_BYTES * self.total)
 
     def _hold(self, size: int) -> None:
@@ -85,7 +90,10 @@ class Reader:
     # --- changes -----------------------------------------------------------------------------------
 
     def changed(self, id_: int, key: bytes) -> None:
-        """A removed key is set aside too. It may be written again, or arrive on another shard."""
+        """Handle a document that changes or leaves the index: if it is an unread match, set its key aside.
+
+        A removed key is set aside too. It may be written again, or arrive on another shard.
+        """
         if id_ >= len(self._is_unread) or not self._is_unread[id_]:
             return
         self._is_unread[id_] = False
@@ -98,9 +106,11 @@ class Reader:
                 self._error = str(error)
 
     def _unread(self, ids: Ids) -> Ids:
+        """Return the ids without those that have been skipped."""
         return ids[self._is_unread[ids]] if self._skipped else ids
 
     def _without(self, ids: Ids, is_kept: Mask) -> Ids:
+        """Return the ids that are kept. The others no longer count as matches."""
         if not (dropped := len(ids) - int(np.count_nonzero(is_kept))):
             return ids
         self.total -= dropped
@@ -109,7 +119,7 @@ class Reader:
         return kept
 
     def finish(self) -> list[bytes]:
-        """Call this after the last row. Returns the keys for the next round."""
+        """End the round after its last row, and return the keys for the next one."""
         if self._error is not None:
             raise CommandError(self._error)
         self.total -= self._skipped
@@ -119,18 +129,24 @@ class Reader:
     # --- rows --------------------------------------------------------------------------------------
 
     def rows(self, loader: Loader, *, oldest_first: bool, most: int, first: Arrange | None) -> Stream:
-        """A batch has at most `most` rows. If the `first` stage sorts, only its best are loaded."""
+        """Yield the matches as batches of at most `most` rows, with pauses between them.
+
+        If the `first` stage wants a few rows, sorted by values that the index has, only the best of each
+        batch are loaded. When documents have to be read, the size of a batch adapts to the work that the last
+        one took. Once the budget exceeds `most_work`, the remaining matches are set aside.
+        """
         if first is not None and not self._can_choose(first, loader):
             first = None
         reads_documents = loader.needs_documents and first is None
         most = min(most, rows_per_batch(0 if first else len(loader.names)))
         most = min(most, loader.most_documents) if reads_documents else most
-        size, budget = min(FIRST_DOCUMENTS, most) if reads_documents else most, self._budget
+        size = min(FIRST_DOCUMENTS, most) if reads_documents else most
+        budget = self._budget
         hides_some = self.visibility.hides_some
         if self.total <= size and not hides_some:
-            held = budget.size
+            size_before = budget.size
             batch = self._loaded(self._oldest() if oldest_first else self._runs.pop(), loader, first)
-            held = budget.size - held
+            held = budget.size - size_before
             if batch.count:
                 yield batch
             budget.release(held)
@@ -141,11 +157,16 @@ class Reader:
         elif hides_some:
             self._runs = [self._without(self._runs[0], self.visibility.accept(self._runs[0]))]
         while self._runs:
-            run, start = self._oldest() if oldest_first else self._runs.pop(), 0
+            run = self._oldest() if oldest_first else self._runs.pop()
+            start = 0
             while start < len(run):
-                ids, start, work, held = run[start : start + size], start + size, budget.work, budget.size
+                ids = run[start : start + size]
+                start += size
+                work_before = budget.work
+                size_before = budget.size
                 batch = self._batch(self._unread(ids.astype(np.int64)), loader, first)
-                work, held = budget.work - work, budget.size - held
+                work = budget.work - work_before
+                held = budget.size - size_before
                 if reads_documents:
                     size = max(min(BATCH_UNITS * size // (work + 1), 4 * size, most), 1)
                 if batch.count:
@@ -158,6 +179,7 @@ class Reader:
             yield None
 
     def _postpone(self, runs: list[Ids]) -> Stream:
+        """Set the keys of all unread matches in these runs aside for another round, with pauses."""
         for run in runs:
             for start in range(0, len(run), MAX_ROWS):
                 ids = self._unread(run[start : start + MAX_ROWS])
@@ -169,7 +191,9 @@ class Reader:
                 yield None
 
     def _drop_invisible(self) -> Stream:
-        ids, visible = self._runs[0], []
+        """Remove the matches that the client must not see, with a pause after each batch."""
+        ids = self._runs[0]
+        visible = []
         for start in range(0, len(ids), MAX_ROWS):
             if len(some := self._unread(ids[start : start + MAX_ROWS])):
                 visible.append(self._without(some, self.visibility.accept(some)))
@@ -177,7 +201,11 @@ class Reader:
         self._runs = [np.concatenate([ids[:0], *visible])]
 
     def _oldest(self) -> Ids:
-        """Return the next run in order. A long one is only split, so that no page waits for a sort of all."""
+        """Take the next run, and return it from the oldest document on.
+
+        A long run that is out of order is only split, as in quickselect, and the result is then empty. About
+        its oldest eighth becomes the next run. So no page waits for a sort of all matches.
+        """
         ids = self._unread(self._runs.pop())
         serials = self.index.serials[ids]
         self._budget.spend(len(ids) // ROWS_PER_UNIT)
@@ -191,10 +219,12 @@ class Reader:
         return NO_IDS
 
     def _can_choose(self, first: Arrange, loader: Loader) -> bool:
+        """Return whether a SORTBY can pick its few best rows before any document is read."""
         is_short = bool(first.keys) and first.wanted is not None and first.wanted <= MAX_LOADED_LATE
         return is_short and all(name in self._given or loader.is_indexed(name) for name, _ in first.keys)
 
     def _batch(self, ids: Ids, loader: Loader, first: Arrange | None) -> Batch:
+        """Mark these matches as read, and load those that the client may still read."""
         if self._error is not None:
             raise CommandError(self._error)
         self._is_unread[ids] = False
@@ -203,6 +233,7 @@ class Reader:
         return self._loaded(ids, loader, first)
 
     def _loaded(self, ids: Ids, loader: Loader, first: Arrange | None) -> Batch:
+        """Load the rows of these documents. With a `first` stage, only those that it can still want."""
         if first is not None and len(ids) > (first.wanted or 0):
             keys = self._given_of(ids) | loader.indexed(ids, [name for name, _ in first.keys])
             ids = ids[first.best(Batch(self.index.serials[ids], keys), self._budget)]

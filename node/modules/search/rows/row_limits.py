@@ -16,7 +16,10 @@ def _check(option: str, value: int, most: int) -> None:
 
 
 def search_limit(most: int, offset: int, limit: int, *, is_given: bool) -> int:
-    """Return how many rows FT.SEARCH may have from the offset on."""
+    """Return how many rows FT.SEARCH may have from the offset on, so that it ends within the first `most`.
+
+    An offset beyond `most` is an error, and so is a larger limit that the client has given.
+    """
     if offset + limit <= most or most == UNLIMITED:
         return limit
     _check("LIMIT", limit * is_given, most)
@@ -25,6 +28,7 @@ def search_limit(most: int, offset: int, limit: int, *, is_given: bool) -> int:
 
 
 def limit_aggregation(most: int, options: AggregateOptions) -> None:
+    """Apply `search-max-aggregate-results`: refuse a larger LIMIT, and cap a reply that has no cursor."""
     if most == UNLIMITED:
         return
     _check("LIMIT", options.largest_limit, most)

@@ -18,12 +18,17 @@ from shoal.plugin import Budget, Encodable, Reply, encode_reply
 
 
 def items_per_row(options: AggregateOptions) -> int:
-    """In RESP2, the parts of all rows form one array."""
+    """Return how many items a row adds to a reply in RESP2, where the parts of all rows form one array."""
     return options.with_scores + options.with_sort_keys + (not options.no_content)
 
 
 def write_rows(batch: Batch, output: Output, query: Aggregation) -> Iterator[None]:
-    options, protocol = query.options, output.protocol
+    """Encode a batch of rows into the output. Yields where the query may pause.
+
+    A small batch is encoded in one call, and a large one item by item.
+    """
+    options = query.options
+    protocol = output.protocol
     size = batch.size() + batch.count * (sum(map(len, batch.columns)) + 16 * len(batch.columns))
     is_small = size <= MAX_BYTES_AT_ONCE
     parts: dict[bytes, list[Any]] = {}
@@ -53,11 +58,13 @@ def write_rows(batch: Batch, output: Output, query: Aggregation) -> Iterator[Non
 
 
 def _sort_keys(batch: Batch, options: AggregateOptions) -> list[bytes | None]:
+    """Return each row's WITHSORTKEYS value: that of the first key of the last SORTBY, if there is one."""
     names = [stage.keys[0][0] for stage in options.final_arrangements() if stage.keys]
     return list(map(_marked, values_of(batch.columns[names[-1]]))) if names else [None] * batch.count
 
 
 def _marked(value: Value) -> bytes | None:
+    """Format a sort key: `#` before a number, and `$` before a string."""
     if isinstance(value, float):
         return b"#%.17g" % value
     return b"$" + value if isinstance(value, bytes) else None
@@ -66,7 +73,10 @@ def _marked(value: Value) -> bytes | None:
 def _fields(
     batch: Batch, options: AggregateOptions, listed: Callable[[Column], list[Any]]
 ) -> list[dict[bytes, Any]]:
-    """A field that a document lacks is left out. A null that a stage has computed is shown."""
+    """Return the names and values that each row shows. `listed` converts a column to a list.
+
+    A field that a document lacks is left out. A null that a stage has computed is shown.
+    """
     rows = row_loops.field_maps(batch.columns, batch.count, options.places, options.computed, listed)
     if EVERYTHING in batch.columns:
         for row, words in zip(rows, values_of(batch.columns[EVERYTHING]), strict=True):
@@ -75,14 +85,16 @@ def _fields(
 
 
 def _add_missing(row: dict[bytes, Any], words: Any) -> None:
+    """Add alternating names and values to a row, without replacing what it has."""
     pairs = iter(words)
     for name, value in zip(pairs, pairs, strict=True):
         row.setdefault(name, value)
 
 
 def _expanded_fields(batch: Batch, query: Aggregation) -> Generator[None, None, list[Any]]:
-    rows, options = _fields(batch, query.options, values_of), query.options
-    has_root = EVERYTHING in batch.columns and b"$" not in options.places
+    """Return the fields of each row for FORMAT EXPAND, with JSON decoded. Yields after each row."""
+    rows = _fields(batch, query.options, values_of)
+    has_root = EVERYTHING in batch.columns and b"$" not in query.options.places
     for row in rows:
         for name, value in row.items():
             row[name] = (expanded if has_root and name == b"$" else _expanded)(value, query.budget)
@@ -91,6 +103,7 @@ def _expanded_fields(batch: Batch, query: Aggregation) -> Generator[None, None, 
 
 
 def _expanded(value: Value, budget: Budget) -> Reply:
+    """Convert a value for FORMAT EXPAND: a JSON path's text is decoded, and a whole number is an integer."""
     budget.spend()
     if isinstance(value, Shown):
         return expanded(value.text, budget)

@@ -30,7 +30,8 @@ class Entry:
     """Creates the `SearchIndex` of each database, and identifies it. It stays the same through FT.ALTER."""
 
     def __init__(self, definition: Definition, backlog: Backlog) -> None:
-        self.definition, self._backlog = definition, backlog
+        self.definition = definition
+        self._backlog = backlog
         self.synonyms = Synonyms()
         self.unused_since: tuple[int, int] | None = None
         """For TEMPORARY: a time after its last use, and the number of writes until then."""
@@ -41,16 +42,20 @@ class Entry:
 
 @data_type("ft_index0", version=VERSION, also_loads=NEWER_VERSIONS)
 class Catalog(ModuleData):
+    """The index definitions and aliases of one database, with its cursors and unfinished drops."""
+
     skips_other_versions = True  # the keys in an older snapshot must still load
     is_built_in = is_per_database = True
 
     def __init__(self) -> None:
         self.entries: dict[bytes, Entry] = {}
         self.aliases: dict[bytes, bytes] = {}
+        """The name of the index for each alias."""
         self.drops: list[Drop] = []
         """They are not saved. See `dropping.py`."""
         self.paused_searches = 0
         self.backlog = Backlog()
+        """The vectors that HNSW graphs have yet to link. `extend_graphs` works on them."""
         self.cursors = Cursors()
         """They are not saved, and end with the dataset that they have read."""
 
@@ -71,13 +76,17 @@ class Catalog(ModuleData):
         return sorted({name for entry in self.entries.values() for name in missing_extras(entry.definition)})
 
     def drop(self, name: bytes) -> None:
+        """Remove an index's definition, its aliases and its cursors."""
         del self.entries[name]
         for alias in self.aliases_of(name):
             del self.aliases[alias]
         self.cursors.drop_all(name)
 
     def flushed(self) -> bool:
-        """As in Redis, a flush deletes the indexes. Test suites rely on that."""
+        """Drop all indexes at a flush, and return whether there were any.
+
+        Redis does so too, and test suites rely on that.
+        """
         names = list(self.entries)
         for name in names:
             self.drop(name)
@@ -96,6 +105,7 @@ class Catalog(ModuleData):
         return not self.entries
 
     def commands(self) -> Iterator[tuple[bytes, ...]]:
+        """Yield the commands that recreate the indexes, their synonyms and the aliases."""
         for entry in self.entries.values():
             yield b"FT.CREATE", *entry.definition.arguments()
             yield from entry.synonyms.commands(entry.definition.name)
@@ -109,7 +119,9 @@ class Catalog(ModuleData):
 
     @classmethod
     def load(cls, items: Items) -> Loading[Self]:
-        catalog, loaded = cls(), []
+        """Read a catalog from a snapshot: in Redis Stack's format, which `save` writes, or in Redis 8's."""
+        catalog = cls()
+        loaded = []
         if items.version == VERSION:
             for _ in range((yield from items.unsigned())):
                 loaded.append((yield from load_definition(items)))  # noqa: PERF401
@@ -130,7 +142,10 @@ def named_entry(call: Call, name: bytes, error: str = "Unknown Index name") -> E
 
 
 def entry_to_query(call: Call, name: bytes) -> Entry | None:
-    """As in earlier releases, any database can search its keys with a definition of database 0."""
+    """Look up an index or an alias: in the database's own catalog, and then in that of database 0.
+
+    As in earlier releases, any database can search its keys with a definition of database 0.
+    """
     entry = call.module_data(Catalog).find(name) if call.has_own_data else None
     return entry or call.shared_data(Catalog).find(name)
 
@@ -142,7 +157,10 @@ def inherits_indexes(call: Call) -> bool:
 
 
 def built_entry(call: Call, name: bytes) -> Entry:
-    """`entry_to_query` and `check_built`, for the start of a query."""
+    """Return the index that a query names, as `entry_to_query` does.
+
+    Raises an error if there is none, or if it is a database's own and still lacks known documents.
+    """
     if not call.has_own_data:
         entry = call.shared_data(Catalog).find(name)
     elif entry := entry_to_query(call, name):
@@ -158,12 +176,16 @@ def is_spread(call: Call) -> bool:
 
 
 def propagate_if_own(call: Call, *command: bytes) -> None:
-    """For a command that is otherwise propagated as typed, or as records."""
+    """Propagate a command explicitly if the database has its own definitions.
+
+    Otherwise it is propagated as it was typed, or in a cluster as records.
+    """
     if call.has_own_data:
         call.propagate_data(*command)
 
 
 def check_shared(call: Call) -> None:
+    """Refuse a command in a database that has its own definitions."""
     if call.has_own_data:
         raise CommandError("ERR This command is only for the definitions of database 0")
 
@@ -183,17 +205,20 @@ def check_built(call: Call, entry: Entry) -> None:
 
 
 def each_catalog(call: Call) -> Iterator[Catalog]:
-    """For a timer: select each database with a catalog in turn."""
+    """Select each database that has a catalog in turn, and yield that. For timers."""
     for number in (0, *call.keyspace.own_data):
         call.db = call.keyspace.databases[number]
         yield call.module_data(Catalog)
 
 
 def extend_graphs(call: Call, execute: Execute) -> bool:
+    """The timer that links new vectors into HNSW graphs. Returns whether it should run again soon."""
     return any(_extend_graphs(call, catalog) for catalog in each_catalog(call))
 
 
 def _extend_graphs(call: Call, catalog: Catalog) -> bool:
+    """Run one step of a catalog's backlog, and update the memory count of each index that it has changed."""
+
     def recount(name: bytes) -> None:
         if entry := catalog.entries.get(name):  # a dropped index lives until it is freed
             for db in call.databases_with(entry):

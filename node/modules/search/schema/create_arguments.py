@@ -68,7 +68,7 @@ def parse_definition(arguments: Sequence[bytes], *, is_strict: bool = False) -> 
 
 
 def _idle_seconds(text: bytes) -> int | None:
-    """With a negative time, the index stays."""
+    """Parse the seconds of TEMPORARY. Returns None for a negative time, with which the index stays."""
     seconds = to_number(text)
     if seconds is None or not seconds.is_integer():
         raise CommandError("Bad arguments for TEMPORARY: Could not convert argument to expected type")
@@ -76,7 +76,10 @@ def _idle_seconds(text: bytes) -> int | None:
 
 
 def has_newer_words(arguments: Sequence[bytes]) -> bool:
-    """Whether an earlier release may refuse these. It takes those of the resulting definition."""
+    """Return whether an earlier release may refuse these arguments.
+
+    It does accept those that the resulting definition gives, so they are propagated instead.
+    """
     return any(word.upper() in _NEWER_WORDS or word.endswith(b".0") for word in arguments)
 
 
@@ -98,6 +101,7 @@ def with_fields(definition: Definition, words: Words, is_strict: bool) -> Defini
 
 
 def _require_supported(field: Field, definition: Definition) -> None:
+    """Raise an error if a field needs a library that is missing, or has an invalid JSON path."""
     require_libraries(field)
     if field.vector and field.vector.algorithm == b"HNSW":
         require_graphs()
@@ -139,6 +143,7 @@ def _setting(word: bytes, words: Words) -> tuple[str, object]:
 
 
 def _field(words: Words, is_json: bool) -> Field:
+    """Read one field of a schema: `path [AS name] type`, and the options and flags of that type."""
     name = path = words.take("a field")
     if words.skip(b"AS"):
         if not words:
@@ -150,7 +155,9 @@ def _field(words: Words, is_json: bool) -> Field:
     if kind not in TYPE_FLAGS:
         raise CommandError(f"Invalid field type for field `{shown(name)}`")
     vector = vector_options(words) if kind == VECTOR else None
-    flags, weight, separator = set(), 1.0, b"," if kind == TAG and not is_json else b""
+    flags = set()
+    weight = 1.0
+    separator = b"," if kind == TAG and not is_json else b""
     known = TYPE_FLAGS[kind] + (() if vector else COMMON_FLAGS)
     while True:
         if words.peek() in known:
@@ -178,7 +185,7 @@ def _field(words: Words, is_json: bool) -> Field:
 
 
 def _read_matcher(words: Words) -> None:
-    """As in Redis, all languages have the same rules."""
+    """Check the matcher after PHONETIC. It is not kept: as in Redis, all languages have the same rules."""
     if not words:
         raise CommandError("PHONETIC requires an argument")
     if words.take("PHONETIC") not in (b"dm:en", b"dm:fr", b"dm:pt", b"dm:es"):

@@ -23,6 +23,7 @@ MAX_INDEXES = 1024
 
 
 def ft_create(call: Call, *arguments: bytes) -> Reply:
+    """Create an index in this node's catalog, and propagate it in a form that any replica accepts."""
     catalog = call.module_data(Catalog)
     if call.db.index != 0 and not (call.is_replaying or call.has_own_data):
         raise CommandError("Cannot create index on db != 0")
@@ -40,7 +41,8 @@ def ft_create(call: Call, *arguments: bytes) -> Reply:
 
 def ft_restore(call: Call, *arguments: bytes) -> Reply:
     """Like FT.CREATE, but takes all that a snapshot may have. An index that it replaces keeps its aliases."""
-    definition, catalog = parse_definition(arguments), call.module_data(Catalog)
+    definition = parse_definition(arguments)
+    catalog = call.module_data(Catalog)
     check_may_delete(call, definition)
     if definition.name not in catalog.entries:
         _check_room(call)
@@ -50,7 +52,10 @@ def ft_restore(call: Call, *arguments: bytes) -> Reply:
 
 
 def ft_separate(call: Call) -> Reply:
-    """For a restore into a standalone server. Replicas learn of it with the first definition."""
+    """Give the selected database a catalog of its own, for a restore into a standalone server.
+
+    Replicas learn of it with the first definition.
+    """
     if not call.db.index:
         raise CommandError("ERR This command needs a database above 0")
     if not call.db.has_own_data:
@@ -59,7 +64,10 @@ def ft_separate(call: Call) -> Reply:
 
 
 def with_usual_paths(call: Call, definition: Definition, kept: int) -> Definition:
-    """Only a client's new fields change. In a stored definition, `$kind` has always named that member."""
+    """Return the definition with `$kind` spelled as `$.kind`, in all fields after the first `kept`.
+
+    Only a client's new fields change. In a stored definition, `$kind` has always named that member.
+    """
     if call.is_replaying or not definition.is_json:
         return definition
     added = (replace(field, path=usual_path(field.path)) for field in definition.fields[kept:])
@@ -67,7 +75,10 @@ def with_usual_paths(call: Call, definition: Definition, kept: int) -> Definitio
 
 
 def check_may_delete(call: Call, definition: Definition) -> None:
-    """A temporary index deletes its documents later, when no client's rules apply."""
+    """Refuse a TEMPORARY index unless the client may write all keys.
+
+    A temporary index deletes its documents later, when no client's rules apply.
+    """
     if definition.idle_seconds is None or call.is_replaying or call.key_filter(writes=True) is None:
         return
     if call.db.has_hidden_slots:  # every user has a filter then
@@ -76,6 +87,7 @@ def check_may_delete(call: Call, definition: Definition) -> None:
 
 
 def _check_room(call: Call) -> None:
+    """Raise an error unless the database may have another index."""
     if call.has_own_data:
         call.check_replicas_keep_own_data()
     if len(call.module_data(Catalog).entries) >= MAX_INDEXES and not call.is_replaying:
@@ -83,6 +95,7 @@ def _check_room(call: Call) -> None:
 
 
 def create_index(call: Call, definition: Definition) -> None:
+    """Add a definition to the catalog, in place of any with its name."""
     call.module_data(Catalog).add(definition)
     call.module_data_changed()
     if call.has_own_data:
@@ -90,7 +103,9 @@ def create_index(call: Call, definition: Definition) -> None:
 
 
 def ft_alter(call: Call, name: bytes, *arguments: bytes) -> Reply:
-    entry, words = named_entry(call, name, "Unknown index name"), Words(arguments)
+    """Run `FT.ALTER index [SKIPINITIALSCAN] SCHEMA ADD field ...` on this node."""
+    entry = named_entry(call, name, "Unknown index name")
+    words = Words(arguments)
     reads_keys = not words.skip(b"SKIPINITIALSCAN")
     if not words.skip(b"SCHEMA"):
         raise CommandError("ALTER must be followed by SCHEMA")
@@ -98,10 +113,12 @@ def ft_alter(call: Call, name: bytes, *arguments: bytes) -> Reply:
         raise CommandError("Unknown action passed to ALTER SCHEMA")
     if not words:
         raise CommandError("No fields provided")
-    typed, kept = with_fields(entry.definition, words, not call.is_replaying), len(entry.definition.fields)
+    typed = with_fields(entry.definition, words, not call.is_replaying)
+    kept = len(entry.definition.fields)
     definition = with_usual_paths(call, typed, kept)
     extend_index(call, entry, definition, reads_keys)
     if definition != typed or has_newer_words(arguments) or call.has_own_data:
+        # The words up to ADD.
         head = arguments[: 2 if reads_keys else 3]
         added = (word for field in definition.fields[kept:] for word in field.arguments())
         call.propagate_data(b"FT.ALTER", name, *head, *added)
@@ -121,6 +138,7 @@ def extend_index(call: Call, entry: Entry, definition: Definition, reads_keys: b
 
 
 def ft_dropindex(call: Call, name: bytes, *options: bytes) -> Reply:
+    """Drop an index on this node. With DD, also delete its documents: at once, or in steps if it is large."""
     entry = named_entry(call, name)
     modes = modes_of(call, entry, options)
     if modes == [b"DD"]:
@@ -135,6 +153,7 @@ def ft_dropindex(call: Call, name: bytes, *options: bytes) -> Reply:
 
 
 def drop_index(call: Call, definition: Definition) -> None:
+    """Remove an index from the catalog, and propagate that. A whole database remembers the dropped names."""
     catalog = call.module_data(Catalog)
     if call.has_own_data and call.db.home_slot is not None:
         dropped_names.remember(call, [*catalog.aliases_of(definition.name), definition.name])
@@ -145,7 +164,11 @@ def drop_index(call: Call, definition: Definition) -> None:
 
 
 def modes_of(call: Call, entry: Entry, options: tuple[bytes, ...]) -> list[bytes]:
-    """As in Redis, a temporary index takes its documents along. A stream has those deletions itself."""
+    """Return the option of FT.DROPINDEX that applies, as a list of at most one.
+
+    As in Redis, a temporary index takes its documents along, so DD is its default. That is not so in a
+    replay, because the stream has those deletions itself.
+    """
     modes = parse_drop_modes(options)
     return modes or [b"DD"] * (entry.definition.idle_seconds is not None and not call.is_replaying)
 
@@ -161,6 +184,7 @@ def parse_drop_modes(options: tuple[bytes, ...]) -> list[bytes]:
 
 
 def ft_aliasadd(call: Call, alias: bytes, name: bytes) -> Reply:
+    """Add an alias that does not exist yet."""
     catalog = call.module_data(Catalog)
     if alias in catalog.aliases and name in catalog.entries:
         raise CommandError("Alias already exists", is_conflict=True)
@@ -168,6 +192,7 @@ def ft_aliasadd(call: Call, alias: bytes, name: bytes) -> Reply:
 
 
 def ft_aliasupdate(call: Call, alias: bytes, name: bytes) -> Reply:
+    """Point an alias, new or not, at an index."""
     catalog = call.module_data(Catalog)
     if name not in catalog.entries:
         raise CommandError("Unknown index name (or name is an alias itself)", is_conflict=True)
@@ -178,6 +203,7 @@ def ft_aliasupdate(call: Call, alias: bytes, name: bytes) -> Reply:
 
 
 def ft_aliasdel(call: Call, alias: bytes) -> Reply:
+    """Delete an alias, which must exist."""
     if call.module_data(Catalog).aliases.pop(alias, None) is None:
         raise CommandError("Alias does not exist", is_conflict=True)
     call.module_data_changed()
@@ -193,6 +219,7 @@ def ft_create_if_new(call: Call, *arguments: bytes) -> Reply:
 
 
 def ft_alter_if_new(call: Call, name: bytes, *arguments: bytes) -> Reply:
+    """Run FT.ALTER, but ignore the error for a field that the index already has."""
     try:
         return ft_alter(call, name, *arguments)
     except CommandError as error:

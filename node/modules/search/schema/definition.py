@@ -8,7 +8,12 @@ from functools import cached_property
 
 from shoal.node.modules.search.words import digest, exact
 
-TEXT, TAG, NUMERIC, GEO, VECTOR, GEOSHAPE = b"TEXT", b"TAG", b"NUMERIC", b"GEO", b"VECTOR", b"GEOSHAPE"
+TEXT = b"TEXT"
+TAG = b"TAG"
+NUMERIC = b"NUMERIC"
+GEO = b"GEO"
+VECTOR = b"VECTOR"
+GEOSHAPE = b"GEOSHAPE"
 
 # The order of these three is that of their numbers in a snapshot.
 LANGUAGES = tuple(
@@ -37,6 +42,8 @@ DEFAULT_STOP_WORDS = frozenset(
 
 @dataclass(frozen=True)
 class VectorOptions:
+    """The parameters of a VECTOR field. `element` is its TYPE, and `algorithm` is FLAT or HNSW."""
+
     algorithm: bytes
     element: bytes
     dimensions: int
@@ -51,6 +58,7 @@ class VectorOptions:
         return self.dimensions * ELEMENT_BYTES[self.element]
 
     def arguments(self) -> list[bytes]:
+        """Return the words after VECTOR in FT.CREATE that give these options."""
         words = [b"TYPE", self.element, b"DIM", b"%d" % self.dimensions, b"DISTANCE_METRIC", self.metric]
         if self.algorithm == b"HNSW":
             words += [b"M", b"%d" % self.links, b"EF_CONSTRUCTION", b"%d" % self.ef_construction]
@@ -60,6 +68,8 @@ class VectorOptions:
 
 @dataclass(frozen=True)
 class Field:
+    """One field of a schema. `kind` is its type, such as TEXT, and `flags` has words such as SORTABLE."""
+
     name: bytes
     """What queries call it."""
     path: bytes
@@ -71,6 +81,7 @@ class Field:
     vector: VectorOptions | None = None
 
     def arguments(self) -> Iterator[bytes]:
+        """Yield the words in SCHEMA that give an equal field."""
         yield from (self.path, b"AS", self.name, self.kind)
         if self.vector:
             yield from self.vector.arguments()
@@ -90,6 +101,7 @@ class Definition:
     is_json: bool = False
     prefixes: tuple[bytes, ...] = (b"",)
     options: frozenset[bytes] = frozenset()
+    """Those of `INDEX_OPTIONS` that the index has."""
     filter: bytes | None = None
     language: bytes = b"english"
     language_field: bytes | None = None
@@ -97,6 +109,7 @@ class Definition:
     score_field: bytes | None = None
     payload_field: bytes | None = None
     own_stop_words: frozenset[bytes] | None = None
+    """From STOPWORDS, or None for the default ones."""
     idle_seconds: int | None = None
     """From TEMPORARY."""
 
@@ -122,7 +135,10 @@ class Definition:
 
     @cached_property
     def fingerprint(self) -> bytes:
-        """Tells nodes whether their definitions are equal. Earlier releases drop TEMPORARY."""
+        """A hash that tells nodes whether their definitions are equal.
+
+        It leaves out TEMPORARY, because earlier releases drop that.
+        """
         return digest(replace(self, idle_seconds=None).arguments())
 
     def arguments(self) -> list[bytes]:

@@ -19,7 +19,8 @@ from shoal.node.modules.search.schema.catalog import Catalog, Entry, each_catalo
 from shoal.node.modules.search.words import Words
 from shoal.plugin import OK, Call, CommandError, Database, Execute, Reply, Steps
 
-BEGIN, END = b"_BEGINDD", b"_ENDDD"
+BEGIN = b"_BEGINDD"
+END = b"_ENDDD"
 CARRIER = b"FT._DROPINDEXIFX", b"_NONE"
 """Carries `BEGIN` and `END` in the stream. An older replica ignores the options for an index that it lacks.
 
@@ -27,22 +28,28 @@ It would stop at a new command, and take a new option of FT.DROPINDEX for a sign
 """
 MAX_BYTES_AT_ONCE = 64 << 10
 """The documents of an index of this size are deleted by the command itself."""
-STEP_NS, MAX_KEYS_PER_STEP = 2_000_000, 256
+STEP_NS = 2_000_000
+MAX_KEYS_PER_STEP = 256
 RESUMES_WITHIN_MS = 600_000
 
 
 def needs_steps(call: Call, entry: Entry) -> bool:
+    """Return whether an index's documents should be deleted by the timer, instead of by the command."""
     is_large = call.db.index_of(entry).memory_bytes() > MAX_BYTES_AT_ONCE
     return is_large and call.can_wait and call.is_primary and not call.is_replaying
 
 
 def delete_documents(call: Call, keys: Iterable[bytes]) -> None:
-    """Replicas get each deletion, because their index may be incomplete, and they know no client's rules."""
+    """Delete those of the keys that the client may write.
+
+    Replicas get each deletion, because their index may be incomplete, and they know no client's rules.
+    """
     for key in filter(call.key_filter(writes=True) or (lambda key: True), keys):
         delete_document(call, call.db, key)
 
 
 def delete_document(call: Call, db: Database, key: bytes) -> bool:
+    """Delete a key, and propagate that as DEL. Returns whether it existed."""
     if existed := db.delete(key):
         db.changed(key, "del")
         call.propagate(b"DEL", key)
@@ -50,17 +57,24 @@ def delete_document(call: Call, db: Database, key: bytes) -> bool:
 
 
 def begin(call: Call, entry: Entry, began_ms: int, *, of_all: bool = False) -> None:
+    """Record an index's documents for deletion by the timer, and tell the replicas.
+
+    Only keys that the client may write will be deleted, unless `of_all` is set. Replicas are not told of a
+    drop that is limited in this way.
+    """
     index = call.db.index_of(entry)
     drop = Drop(index, None if of_all or call.is_replaying else call.key_filter(writes=True), began_ms)
     call.module_data(Catalog).drops.append(drop)
     call.module_data_changed()
     call.db.index_of(drop).keys = index.ids.copy()
+    # With a list, even an empty one, the command is not propagated as it was typed.
     call.propagated = call.propagated or []
     if drop.permits is None:
         call.propagate_data(*CARRIER, BEGIN, entry.definition.name, b"%d" % began_ms)
 
 
 def end(call: Call) -> None:
+    """Forget all drops of the database, and tell the replicas that they have ended."""
     call.module_data(Catalog).drops.clear()
     call.module_data_changed()
     call.propagate_data(*CARRIER, END)
@@ -78,15 +92,18 @@ def follow(call: Call, words: Words) -> Reply:
 
 
 def _unfinished(call: Call) -> list[tuple[Drop, Database]]:
+    """Return each drop with each database in which it still has keys to delete."""
     drops = call.module_data(Catalog).drops
     return [(drop, db) for drop in drops for db in call.databases_with(drop) if db.index_of(drop).keys]
 
 
 def ft_doomed(call: Call) -> int:
+    """Return the number of documents that drops have yet to delete."""
     return sum(len(db.index_of(drop).keys) for drop, db in _unfinished(call))
 
 
 def until_deleted(call: Call) -> Steps:
+    """Wait in steps until the timer has deleted all documents. Fails if this node becomes a replica."""
     while call.is_primary:
         if not _unfinished(call):
             return OK
@@ -97,11 +114,19 @@ def until_deleted(call: Call) -> Steps:
 
 
 def go_on(call: Call, execute: Execute) -> bool:
-    """The timer. A step is refused while writes are paused, and is then tried again."""
+    """The timer that deletes the documents of dropped indexes. Returns whether it has taken a step.
+
+    A step is refused while writes are paused, and is then tried again.
+    """
     return any(_take_step(call, execute) for catalog in each_catalog(call) if catalog.drops)
 
 
 def _take_step(call: Call, execute: Execute) -> bool:
+    """Abandon the drops that must not go on, and on a primary run FT._DROPSTEP. Returns whether that ran.
+
+    A drop is abandoned if nobody has worked on it for `RESUMES_WITHIN_MS`, or if it is limited to a client's
+    keys and this node is now a replica.
+    """
     for drop, db in _unfinished(call):
         is_private = drop.permits is not None and not call.is_primary  # the new primary knows nothing of it
         if is_private or call.now_ms > drop.active_ms + RESUMES_WITHIN_MS:
@@ -119,11 +144,16 @@ def _take_step(call: Call, execute: Execute) -> bool:
 
 
 def ft_dropstep(call: Call) -> Reply:
+    """Delete some keys of the first unfinished drop, for at most `STEP_NS`. If none is left, end them all.
+
+    Nothing is deleted unless the selected database is the one that has these keys.
+    """
     unfinished = _unfinished(call)
     if not unfinished:
         end(call)
         return OK
-    (drop, db), ends_ns = unfinished[0], call.clock_ns() + STEP_NS
+    (drop, db) = unfinished[0]
+    ends_ns = call.clock_ns() + STEP_NS
     keys = db.index_of(drop).keys
     for _ in range(min(len(keys), MAX_KEYS_PER_STEP) if db is call.db else 0):
         key, _ = keys.popitem()

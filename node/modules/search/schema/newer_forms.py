@@ -25,10 +25,13 @@ class _TakenItems:
     """Implements `Source` for a list, so it never waits."""
 
     def __init__(self, items: Sequence[Item], position: int, version: int) -> None:
-        self._items, self.position, self.version = items, position, version
+        self._items = items
+        self.position = position
+        self.version = version
 
     def _take(self, kind: type[T]) -> Loading[T]:
-        yield from ()
+        """Return the next item. Raises `ValueError` if there is none, or it is of another type."""
+        yield from ()  # makes this a generator, like the methods of `Items`
         if self.position == len(self._items) or not isinstance(item := self._items[self.position], kind):
             raise ValueError(f"version {self.version} of its format is not known")
         self.position += 1
@@ -51,12 +54,19 @@ class _TakenItems:
 
 
 def read_definitions(items: Sequence[Item], version: int) -> tuple[list[Stored], list[str]]:
-    """Return the definitions with their aliases, and a warning for each other. The first item counts them."""
-    loaded, warnings, position = [], [], _next_start(items, 1)
+    """Return the definitions that can be read, with their aliases and synonyms, and warnings for the others.
+
+    The first item is the number of definitions.
+    """
+    loaded = []
+    warnings = []
+    position = _next_start(items, 1)
     while position < len(items):
-        name, taken = items[position], _TakenItems(items, position, version)
+        name = items[position]
+        taken = _TakenItems(items, position, version)
         assert isinstance(name, bytes)
         try:
+            # The reader never waits, so the generator ends at once, with its result in `StopIteration`.
             next(load_definition(taken, taken.skip_numbers if version >= _RERANK_VERSION else None))
         except StopIteration as done:
             definition, aliases, synonyms = done.value
@@ -71,7 +81,10 @@ def read_definitions(items: Sequence[Item], version: int) -> tuple[list[Stored],
 
 
 def _next_start(items: Sequence[Item], position: int) -> int:
-    """Only a definition starts with a name, its flags, a count and another name."""
+    """Return where the next definition starts, from `position` on, or else the number of items.
+
+    Only a definition starts with a name, its flags, a count and another name.
+    """
     for start in range(position, len(items) - 3):
         match items[start : start + 4]:
             case [bytes(name), int(flags), int(), bytes()] if name.endswith(b"\0") and flags > 1:
@@ -80,6 +93,7 @@ def _next_start(items: Sequence[Item], position: int) -> int:
 
 
 def _with_usual_paths(definition: Definition) -> Definition:
+    """Return a JSON index's definition with each `$kind` spelled as `$.kind`, as Redis reads it."""
     if not definition.is_json:
         return definition
     return replace(definition, fields=tuple(replace(f, path=usual_path(f.path)) for f in definition.fields))

@@ -21,7 +21,11 @@ _ATTRIBUTES = {b"SCORE": "score_field", b"LANGUAGE": "language_field", b"PAYLOAD
 
 
 def pairs_for(call: Call, entry: Entry, values: Mapping[bytes, bytes]) -> list[bytes]:
-    """Return the fields and values for the hash."""
+    """Return the alternating names and values that store a score, language and payload in the hash.
+
+    `values` has them by their role, such as SCORE. An index without a field for a role gets one, unless it is
+    spread over shards. There, only the default score is accepted.
+    """
     pairs: list[bytes] = []
     for role, attribute in _ATTRIBUTES.items():
         if role not in values:
@@ -38,6 +42,7 @@ def pairs_for(call: Call, entry: Entry, values: Mapping[bytes, bytes]) -> list[b
 
 
 def _add_field(call: Call, entry: Entry, role: bytes) -> None:
+    """Give an index the default field for a role, such as `__score`, and propagate that."""
     added: dict[str, Any] = {_ATTRIBUTES[role]: b"__" + role.lower()}
     extend_index(call, entry, replace(entry.definition, **added), reads_keys=False)
     call.propagate_data(*CARRIER, ADD_FIELD, entry.definition.name, role)

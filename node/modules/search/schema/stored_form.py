@@ -33,22 +33,33 @@ T = TypeVar("T")
 Stored = tuple[Definition, list[bytes], Synonyms]
 """The list has the aliases."""
 
-VERSION, NEWER_VERSIONS = 23, range(24, 1024)
-_INDEXALL_VERSION, _SVS_VERSION = 24, 25
+VERSION = 23
+NEWER_VERSIONS = range(24, 1024)
+_INDEXALL_VERSION = 24
+_SVS_VERSION = 25
 
 _UNLESS_OPTION = {b"NOOFFSETS": 0x1, b"NOFIELDS": 0x2, b"NOFREQS": 0x10, b"NOHL": 0x40}
+"""The bits of an index's flags that are set unless it has the option."""
 _OPTIONS = {b"MAXTEXTFIELDS": 0x80, b"SKIPINITIALSCAN": 0x1_0000}
-_HAS_STOP_WORDS, _HAS_SYNONYMS, _HAS_ALIAS, _HAS_VECTORS = 0x8, 0x100, 0x4000, 0x8000
-_HAS_PHONETICS, _HAS_SUFFIX_TRIE, _HAS_SHAPES, _HAS_NON_EMPTY = 0x400, 0x2_0000, 0x4_0000, 0x8_0000
+_HAS_STOP_WORDS = 0x8
+_HAS_SYNONYMS = 0x100
+_HAS_ALIAS = 0x4000
+_HAS_VECTORS = 0x8000
+_HAS_PHONETICS = 0x400
+_HAS_SUFFIX_TRIE = 0x2_0000
+_HAS_SHAPES = 0x4_0000
+_HAS_NON_EMPTY = 0x8_0000
 _IS_TEMPORARY = 0x200
 _NARROW_TEXT_FIELDS = 32
+"""An index with more TEXT fields has the bit of MAXTEXTFIELDS."""
 
 _KINDS = {TEXT: 1, NUMERIC: 2, GEO: 4, TAG: 8, VECTOR: 16, GEOSHAPE: 32}
 _FLAGS = {
     b"SORTABLE": 0x1, b"NOSTEM": 0x2, b"NOINDEX": 0x4, b"PHONETIC": 0x8, b"UNF": 0x20,
     b"WITHSUFFIXTRIE": 0x40, b"INDEXEMPTY": 0x100, b"INDEXMISSING": 0x200,
 }  # fmt: skip
-_TAG_DEFAULTS, _CASE_SENSITIVE = 0x6, 0x1
+_TAG_DEFAULTS = 0x6
+_CASE_SENSITIVE = 0x1
 _FLAT, _HNSW, _TIERED, _SVS = range(4)
 _BLOCK_SIZE = 1024
 _NO_TEXT_NUMBER = 0xFFFF
@@ -67,18 +78,20 @@ class Source(Protocol):
 
 
 def save_definition(definition: Definition, aliases: Sequence[bytes], synonyms: Synonyms) -> Iterator[Item]:
+    """Yield the items of one index: name, flags, fields, rule, stop words, synonyms, timeout and aliases."""
     yield definition.name + b"\0"
     yield _index_bits(definition) | _HAS_SYNONYMS * bool(synonyms.count)
     yield len(definition.fields)
-    texts = sortables = 0
+    text_count = sortable_count = 0
     for field in definition.fields:
         is_sortable = b"SORTABLE" in field.flags
         is_text = field.kind == TEXT and b"NOINDEX" not in field.flags
         yield field.name + b"\0"
         yield from _optional(None if field.path == field.name else field.path)
-        yield from (_KINDS[field.kind], _bits(_FLAGS, field.flags), sortables if is_sortable else -1)
-        yield from _field_details(definition, field, texts if is_text else _NO_TEXT_NUMBER)
-        texts, sortables = texts + is_text, sortables + is_sortable
+        yield from (_KINDS[field.kind], _bits(_FLAGS, field.flags), sortable_count if is_sortable else -1)
+        yield from _field_details(definition, field, text_count if is_text else _NO_TEXT_NUMBER)
+        text_count += is_text
+        sortable_count += is_sortable
     yield b"JSON\0" if definition.is_json else b"HASH\0"
     yield from _strings(definition.prefixes, b"\0")
     for text in (
@@ -100,6 +113,7 @@ def save_definition(definition: Definition, aliases: Sequence[bytes], synonyms: 
 
 
 def _index_bits(definition: Definition) -> int:
+    """Return the flags with which Redis saves an index: its options, and which features its fields use."""
     fields = definition.fields
     bits = sum(_UNLESS_OPTION.values()) - _bits(_UNLESS_OPTION, definition.options)
     bits |= _bits(_OPTIONS, definition.options)
@@ -119,6 +133,7 @@ def _index_bits(definition: Definition) -> int:
 
 
 def _field_details(definition: Definition, field: Field, text_number: int) -> Iterator[Item]:
+    """Yield the items that only a field of this type has. `text_number` counts the indexed TEXT fields."""
     if field.kind == TEXT:
         yield from (text_number, field.weight)
     elif field.kind == TAG:
@@ -131,6 +146,7 @@ def _field_details(definition: Definition, field: Field, text_number: int) -> It
     elif vector := field.vector:
         path = json_path(field.path) if definition.is_json else None
         shape = list(ELEMENT_BYTES).index(vector.element), vector.dimensions, METRICS.index(vector.metric)
+        # After the shape: whether the path can lead to several vectors, and the initial capacity.
         common = *shape, int(path is not None and not path.is_static), _BLOCK_SIZE
         yield vector.blob_bytes
         if vector.algorithm == b"FLAT":
@@ -140,10 +156,12 @@ def _field_details(definition: Definition, field: Field, text_number: int) -> It
 
 
 def _bits(bits: Mapping[bytes, int], names: frozenset[bytes]) -> int:
+    """Return the bits of these names."""
     return sum(bit for name, bit in bits.items() if name in names)
 
 
 def _optional(text: bytes | None) -> tuple[Item, ...]:
+    """Return the items of a string that may be missing: a flag, and then any string with a zero byte."""
     return (0,) if text is None else (1, text + b"\0")
 
 
@@ -152,7 +170,13 @@ def _strings(texts: Sequence[bytes], ending: bytes) -> list[Item]:
 
 
 def load_definition(items: Source, after_field: Callable[[], None] | None = None) -> Loading[Stored]:
-    name, bits = (yield from _load_name(items)), (yield from items.unsigned())
+    """Read one index with its aliases and synonyms: the reverse of `save_definition`.
+
+    `after_field` is called after each field, to skip what newer versions add. Raises `ValueError` for an
+    invalid definition.
+    """
+    name = yield from _load_name(items)
+    bits = yield from items.unsigned()
     fields = []
     for _ in range((yield from items.unsigned())):
         fields.append((yield from _load_field(items)))
@@ -163,8 +187,9 @@ def load_definition(items: Source, after_field: Callable[[], None] | None = None
     texts = []
     for _ in range(4):
         texts.append((yield from _load_optional(items)))  # noqa: PERF401
-    score, language = (yield from items.double()), (yield from _load_choice(items, LANGUAGES))
-    yield from _load_numbers(items, items.version >= _INDEXALL_VERSION)
+    score = yield from items.double()
+    language = yield from _load_choice(items, LANGUAGES)
+    yield from _load_numbers(items, items.version >= _INDEXALL_VERSION)  # skips INDEXALL, if it is there
     stop_words = frozenset((yield from _load_strings(items, b""))) if bits & _HAS_STOP_WORDS else None
     synonyms = Synonyms()
     for _ in range((yield from items.unsigned()) if bits & _HAS_SYNONYMS else 0):
@@ -186,15 +211,19 @@ def load_definition(items: Source, after_field: Callable[[], None] | None = None
 
 
 def _load_field(items: Source) -> Loading[Field]:
-    name, path = (yield from _load_name(items)), (yield from _load_optional(items))
+    """Read one field of a schema."""
+    name = yield from _load_name(items)
+    path = yield from _load_optional(items)
     kind = {bit: kind for kind, bit in _KINDS.items()}.get((yield from items.unsigned()))
     if kind is None:
         raise ValueError("a field has an unknown type")
     flags = _names(_FLAGS, (yield from items.unsigned()))
-    yield from items.signed()
-    weight, separator, vector = 1.0, b"", None
+    yield from items.signed()  # its number among the sortable fields
+    weight = 1.0
+    separator = b""
+    vector = None
     if kind == TEXT:
-        yield from items.unsigned()
+        yield from items.unsigned()  # its number among the TEXT fields
         weight = yield from items.double()
     elif kind == TAG:
         flags |= _names({b"CASESENSITIVE": _CASE_SENSITIVE}, (yield from items.unsigned()))
@@ -207,12 +236,16 @@ def _load_field(items: Source) -> Loading[Field]:
 
 
 def _load_vector(items: Source) -> Loading[VectorOptions]:
-    """A graph of SVS-VAMANA becomes one of HNSW."""
+    """Read the options of a VECTOR field, and skip the tuning that has no meaning here.
+
+    A graph of SVS-VAMANA becomes one of HNSW.
+    """
     _, algorithm = yield from _load_numbers(items, 2)
     if algorithm == _TIERED:
         algorithm, _ = yield from _load_numbers(items, 2)
     element = yield from _load_choice(items, tuple(ELEMENT_BYTES))
-    dimensions, metric = (yield from items.unsigned()), (yield from _load_choice(items, METRICS))
+    dimensions = yield from items.unsigned()
+    metric = yield from _load_choice(items, METRICS)
     if algorithm not in (_FLAT, _HNSW, _SVS):
         raise ValueError("a vector field has an unknown option")
     has_capacity = items.version < _SVS_VERSION
@@ -232,6 +265,7 @@ def _load_vector(items: Source) -> Loading[VectorOptions]:
 
 
 def _names(bits: Mapping[bytes, int], value: int) -> frozenset[bytes]:
+    """Return the names whose bits are set in the value."""
     return frozenset(name for name, bit in bits.items() if value & bit)
 
 
@@ -244,6 +278,7 @@ def _load_optional(items: Source) -> Loading[bytes | None]:
 
 
 def _load_choice(items: Source, choices: Sequence[T]) -> Loading[T]:
+    """Read a number, and return the choice at that position."""
     number = yield from items.unsigned()
     if number >= len(choices):
         raise ValueError("an index has an unknown option")
@@ -258,6 +293,7 @@ def _load_numbers(items: Source, count: int) -> Loading[list[int]]:
 
 
 def _load_strings(items: Source, ending: bytes) -> Loading[list[bytes]]:
+    """Read a count and that many strings, each without its `ending`."""
     texts = []
     for _ in range((yield from items.unsigned())):
         texts.append((yield from items.string()).removesuffix(ending))  # noqa: PERF401

@@ -24,7 +24,7 @@ _MAX_DROPS_AT_ONCE = 16
 
 
 def drop_unused(call: Call, execute: Execute) -> None:
-    """The timer."""
+    """The timer that drops the temporary indexes whose time is up. For spread ones, it asks all shards."""
     for _ in each_catalog(call):
         if not (unused := ft_unused(call)):
             continue
@@ -36,6 +36,7 @@ def drop_unused(call: Call, execute: Execute) -> None:
 
 
 def _command_for(unused: list[list[bytes]]) -> list[bytes]:
+    """Return the FT._EXPIRE for the first few of these names and stamps."""
     return [b"FT._EXPIRE", *chain(*unused[:_MAX_DROPS_AT_ONCE])]
 
 
@@ -45,7 +46,14 @@ def _try(execute: Execute, command: list[bytes]) -> None:
 
 
 def _ask_shards(call: Call, execute: Execute, unused: list[list[bytes]]) -> None:
+    """Ask all primaries which indexes are unused there, and expire those that all of them name.
+
+    Nothing expires unless every primary answers. Only a node with slots asks, and it waits a while before it
+    repeats a question that has expired nothing.
+    """
+
     def merge(answers: Answers) -> Reply:
+        """Make all primaries expire the indexes that each of them has named."""
         everywhere = set(map(tuple, unused)).intersection(*(map(tuple, answer) for answer in answers))
         if not (everywhere and answers and answers.is_complete):
             return None
@@ -60,7 +68,10 @@ def _ask_shards(call: Call, execute: Execute, unused: list[list[bytes]]) -> None
 
 
 def ft_unused(call: Call) -> list[list[bytes]]:
-    """Return names with their stamps, so that an index that is created again meanwhile stays."""
+    """Return the name and the stamp of each temporary index whose time is up on this node.
+
+    The stamp sees to it that an index that is created again meanwhile stays.
+    """
     entries = call.module_data(Catalog).entries
     return [[name, b"%d" % _stamp(call, name)] for name, entry in entries.items() if _is_due(call, entry)]
 
@@ -70,7 +81,10 @@ def _stamp(call: Call, name: bytes) -> int:
 
 
 def _is_due(call: Call, entry: Entry) -> bool:
-    """Also starts the count after a use, which spares each query and write a look at the clock."""
+    """Return whether a temporary index has been neither used nor written for its idle time.
+
+    This also starts the count after a use, which spares each query and write a look at the clock.
+    """
     if (seconds := entry.definition.idle_seconds) is None:
         return False
     if not call.is_primary or call.db.index_progress(entry) < 1:
@@ -83,8 +97,12 @@ def _is_due(call: Call, entry: Entry) -> bool:
 
 
 def ft_expire(call: Call, *arguments: bytes) -> Reply:
-    """A shard whose index was used after its answer keeps its documents. The drop reaches it later."""
-    words, stamps = Words(arguments), {}
+    """Drop each named index, and start to delete its documents, if it has that stamp and is still unused.
+
+    A shard whose index was used after its answer keeps its documents. The drop reaches it later.
+    """
+    words = Words(arguments)
+    stamps = {}
     while words:
         name = words.take("the index")
         stamps[name] = words.count("the stamp")

@@ -18,6 +18,7 @@ _GRAPH_OPTIONS = {
     b"EF_CONSTRUCTION": ("ef_construction", "efConstruction", MAX_EF),
     b"EF_RUNTIME": ("ef_runtime", "efRuntime", 2**31),
 }
+"""For each option of HNSW: the attribute of `VectorOptions`, its name in errors, and its maximum."""
 _SVS_MINIMA = {
     b"GRAPH_MAX_DEGREE": 1, b"CONSTRUCTION_WINDOW_SIZE": 1, b"SEARCH_WINDOW_SIZE": 1, b"REDUCE": 1,
     b"TRAINING_THRESHOLD": 1024,
@@ -27,6 +28,7 @@ _COMPRESSIONS = (b"LVQ4", b"LVQ8", b"LVQ4X4", b"LVQ4X8", *_REDUCING)
 
 
 def vector_options(words: Words) -> VectorOptions:
+    """Read what follows VECTOR: the algorithm, a count, and that many words of names and values."""
     algorithm = words.choice("vector similarity algorithm", (b"FLAT", b"HNSW", SVS))
     count = words.count("vector similarity number of parameters")
     if count % 2:
@@ -49,9 +51,10 @@ def vector_options(words: Words) -> VectorOptions:
 
 
 def _vector_setting(algorithm: bytes, words: Words, settings: dict[str, Any]) -> None:
-    """Hints for Redis's own structures are checked, and not kept."""
+    """Read one name and its value into `settings`. Hints for Redis's own structures are only checked."""
     word = words.take("a vector")
-    keyword, subject = word.upper(), f"vector similarity {algorithm.decode()} index"
+    keyword = word.upper()
+    subject = f"vector similarity {algorithm.decode()} index"
     if keyword == b"TYPE":
         settings["element"] = words.choice(f"{subject} type", tuple(ELEMENT_BYTES))
     elif keyword == b"DIM":
@@ -84,6 +87,7 @@ def links_for(degree: int) -> int:
 
 
 def _in_place_of_svs(settings: dict[str, Any]) -> VectorOptions:
+    """Check the settings of SVS-VAMANA, and return the options of the HNSW graph that serves it."""
     if settings["element"] not in (b"FLOAT32", b"FLOAT16"):
         raise CommandError("Not supported data type is given. Expected: FLOAT16, FLOAT32")
     if "TRAINING_THRESHOLD" in settings and "COMPRESSION" not in settings:

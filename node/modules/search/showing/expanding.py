@@ -21,6 +21,7 @@ def read_format(words: Words) -> bool:
 
 
 def check_expandable(call: Call, definition: Definition) -> None:
+    """Refuse FORMAT EXPAND unless the client speaks RESP3 and the index is one of JSON."""
     if call.protocol != 3:
         raise CommandError("EXPAND format is only supported with RESP3")
     if not definition.is_json:
@@ -28,11 +29,12 @@ def check_expandable(call: Call, definition: Definition) -> None:
 
 
 def expanded(text: bytes, budget: Budget) -> Reply:
+    """Decode JSON text into a reply of maps, arrays and scalars."""
     return _reply(msgspec.json.decode(text), budget)
 
 
 def _reply(value: Any, budget: Budget) -> Reply:
-    """As in Redis, a boolean and a whole number become integers."""
+    """Convert a decoded JSON value to a reply. As in Redis, a boolean and a whole number become integers."""
     budget.spend()
     if isinstance(value, dict):
         return {name.encode(): _reply(each, budget) for name, each in value.items()}

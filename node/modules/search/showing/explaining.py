@@ -49,6 +49,7 @@ _LINES: dict[type[scoring.Scorer], dict[str, str]] = {
         "sum": "{score:.2f} = Weight {weight:.2f} * children DISMAX {inner:.2f}",
     },
 }
+"""For each scorer, the templates for a term, another leaf, a sum of parts, and the final score."""
 _LINES[scoring.TfIdfByLength] = _LINES[scoring.TfIdf]
 _LINES[scoring.Bm25Tanh] = _LINES[scoring.Bm25] | {
     "final": "Final Normalized BM25 : tanh(1/4 * words BM25 {score:.2f} * document score {factor:.2f})"
@@ -58,6 +59,7 @@ _LINES[scoring.Bm25Tanh] = _LINES[scoring.Bm25] | {
 def explanations(
     query: QueryRequest, options: Options, index: SearchIndex, ids: Ids, scores: list[float]
 ) -> list[Explanation]:
+    """Return an explanation of the score of each of these documents."""
     if options.scorer is scoring.Hamming:
         return [_hamming(len(options.payload), score) for score in scores]
     if options.scorer not in _LINES:
@@ -71,6 +73,7 @@ def as_statuses(explanation: Explanation) -> Reply:
 
 
 def _hamming(length: int, score: float) -> bytes:
+    """Explain a HAMMING score, from which the number of differing bits is recovered."""
     if not score:
         return b"Payloads provided to scorer vary in length"
     line = b"String length is %d. Bit count is %d. Result is (1 / count + 1) = %.2f"
@@ -78,21 +81,31 @@ def _hamming(length: int, score: float) -> bytes:
 
 
 class _Explainer:
-    """Each dict has the rows that a part of the query matches."""
+    """Explains the scores of a page by running each part of the query on its documents.
+
+    A *row* is a position in `ids`. Each dict is by row, and has only those that a part of the query matches.
+    """
 
     def __init__(self, query: QueryRequest, options: Options, index: SearchIndex, ids: Ids) -> None:
-        self._index, self._ids, self._budget = index, ids, query.budget
-        self._scorer, self._lines = options.scorer(index), _LINES[options.scorer]
+        self._index = index
+        self._ids = ids
+        self._budget = query.budget
+        self._scorer = options.scorer(index)
+        self._lines = _LINES[options.scorer]
         self._planner = Planner(index, options, self._scorer, query.progress)
         self._expander = Expander(index, options)
         self._lengths = index.text.lengths[ids] if index.text.fields else np.zeros(len(ids))
 
     def final(self, root: nodes.Node | None) -> list[Explanation]:
-        scorer, ids, root = self._scorer, self._ids, root or nodes.Maybe(nodes.Or([]))
+        """Return each row's explanation: that of the query's root, under any final line of the scorer."""
+        scorer = self._scorer
+        ids = self._ids
+        root = root or nodes.Maybe(nodes.Or([]))
         parts = self._node(root)
         if "final" not in self._lines:
             return list(parts.values())
-        factors, norms = np.broadcast_to(scorer.document_scores(ids), len(ids)), np.ones(len(ids))
+        factors = np.broadcast_to(scorer.document_scores(ids), len(ids))
+        norms = np.ones(len(ids))
         if isinstance(scorer, scoring.TfIdf) and self._index.text.fields:
             norms = np.maximum(scorer.divisors()[ids], 1)
         return [
@@ -101,6 +114,7 @@ class _Explainer:
         ]
 
     def _line(self, kind: str, row: int, score: float, weight: float, **values: object) -> bytes:
+        """Fill in the scorer's template of this kind for one row. `inner` is the score before its weight."""
         self._budget.spend(8)
         values |= {"score": score, "weight": weight, "inner": weight and score / weight}
         values["weighted"] = "" if weight == 1 else f"Weight {weight:.2f} * "
@@ -108,14 +122,22 @@ class _Explainer:
         return self._lines[kind].format(length=int(self._lengths[row]), average=average, **values).encode()
 
     def _scores(self, step: steps.Step) -> dict[int, float]:
+        """Return the score of each row that a step matches."""
         self._budget.check()
         mask, scores = step.test(self._ids)
         rows = mask.nonzero()[0]
         return dict(zip(rows.tolist(), np.broadcast_to(scores, len(mask))[rows].tolist(), strict=True))
 
     def _node(self, node: nodes.Node) -> dict[int, Explanation]:
-        scores, weight = self._scores(self._planner.plan(node)), node.weight
-        parts, terms = self._synonyms(node), self._terms(node) if scores else []
+        """Explain a node for each row that it matches.
+
+        A single term gets one line. Any other node gets a line for its sum, with the explanations of those
+        children, terms and groups of synonyms that the row matches.
+        """
+        scores = self._scores(self._planner.plan(node))
+        weight = node.weight
+        parts = self._synonyms(node)
+        terms = self._terms(node) if scores else []
         if len(terms) == 1 and not parts:
             return self._term(terms[0], scores, weight)
         if isinstance(node, nodes.And | nodes.Or):
@@ -140,6 +162,7 @@ class _Explainer:
         return result
 
     def _synonyms(self, node: nodes.Node) -> list[dict[int, Explanation]]:
+        """Return the lines for each group of synonyms of a word. Other nodes have none."""
         if not isinstance(node, nodes.Word):
             return []
         fields = self._expander.fields(node.fields)
@@ -160,20 +183,25 @@ class _Explainer:
             return [steps.Terms(step.postings, [term], 0, self._scorer, step.add) for term in step.terms]
         if not isinstance(node, nodes.Word | nodes.Pattern | nodes.Phrase):
             return []
-        fields, postings = self._expander.fields(node.fields), self._index.text.postings
+        fields = self._expander.fields(node.fields)
+        postings = self._index.text.postings
         if isinstance(node, nodes.Word):
             terms = self._expander.terms(node, fields)
         else:
             terms = node.words if isinstance(node, nodes.Phrase) else self._planner.terms(node)
         self._budget.spend(len(terms))
-        bits, add = sum({field.bit for field in fields}), None if isinstance(node, nodes.Pattern) else np.add
+        bits = sum({field.bit for field in fields})
+        add = None if isinstance(node, nodes.Pattern) else np.add
         return [
             steps.Terms(postings, [term], bits, self._scorer, add) for term in terms if term in postings.lists
         ]
 
     def _term(self, step: steps.Terms, scores: dict[int, float], weight: float) -> dict[int, Explanation]:
-        (term,), idf = step.terms, self._scorer.rarity(step.estimate)
-        entries, name = step.postings.entries_at(term, self._ids), shown(term_name(term))
+        """Return the line of a single term for each row in `scores`, with its frequency and its IDF."""
+        (term,) = step.terms
+        idf = self._scorer.rarity(step.estimate)
+        entries = step.postings.entries_at(term, self._ids)
+        name = shown(term_name(term))
         counts = entries & MAX_FREQUENCY if step.postings.shift else np.ones_like(entries)
         return {
             row: self._line("term", row, score, weight, term=name, tf=counts[row], idf=idf)

@@ -33,17 +33,22 @@ from shoal.plugin import CommandError
 Styled = dict[bytes, tuple[Field, Style]]
 """By the name that a TEXT field has in the reply."""
 
-MAX_TEXT_BYTES, MAX_ADDED_BYTES = 1 << 20, 64 << 20
+MAX_TEXT_BYTES = 1 << 20
+MAX_ADDED_BYTES = 64 << 20
 
 _ASCII = bytes(range(128))
 _NO_TAGS = b"", b""
 _Reason = tuple[list[bytes], Mask | None]
+"""Some terms, and the documents of the page in which they are marked. None stands for all."""
 
 
 def styled_fields(
     definition: Definition, styles: Styles, returned: Sequence[tuple[bytes, bytes]] | None
 ) -> Styled:
-    """A clause without FIELDS is for those of RETURN, or else of the other clause, or else for all."""
+    """Return the TEXT fields that HIGHLIGHT or SUMMARIZE applies to, each with its style.
+
+    A clause without FIELDS is for those of RETURN, or else of the other clause, or else for all.
+    """
     if not definition.options.isdisjoint((b"NOHL", b"NOOFFSETS")):
         raise CommandError("Cannot use highlight/summarize because NOOFSETS was specified at index level")
     known = {field.path: field for field in definition.fields if field.kind == TEXT} | definition.by_name
@@ -62,10 +67,13 @@ class _Reasons:
 
     def __init__(self, query: QueryRequest, options: Options, index: SearchIndex, ids: Ids) -> None:
         self._planner = Planner(index, options, Scorer(index), query.progress)
-        self._expander, self._text, self._ids = Expander(index, options), index.text, ids
+        self._expander = Expander(index, options)
+        self._text = index.text
+        self._ids = ids
         self._check = query.check
 
     def of(self, node: nodes.Node | None) -> Iterator[_Reason]:
+        """Yield the terms of a node, each with the documents in which they count. Negations have none."""
         if isinstance(node, nodes.Word) and node.fields is not None and not self._is_anywhere(node):
             yield from self._in_fields(node)
         elif isinstance(node, nodes.Word | nodes.Pattern):
@@ -88,15 +96,22 @@ class _Reasons:
         return len(self._expander.fields(node.fields)) == len(self._text.fields)
 
     def _in_fields(self, node: nodes.Word) -> Iterator[_Reason]:
-        """As in Redis, a group of synonyms is one term."""
-        expander, fields = self._expander, self._expander.fields(node.fields)
+        """Yield each term of a word, with the documents that have it in the fields that the word names.
+
+        As in Redis, a group of synonyms is one term.
+        """
+        expander = self._expander
+        fields = self._expander.fields(node.fields)
         for term in filter(self._text.postings.lists.__contains__, expander.terms(node, fields)):
             yield [term], self._matches(nodes.Phrase([term], node.fields))  # a phrase is not expanded
         for group in expander.groups(node):
             yield expander.members(group), self._planner.group(group, fields).test(self._ids)[0]
 
     def _if_matched(self, node: nodes.Node) -> Iterator[_Reason]:
-        """A part without words, such as a shape, does not run again."""
+        """Yield the terms of an alternative or an optional part, only for the documents that match that part.
+
+        A part without words, such as a shape, does not run again.
+        """
         matches = None
         for terms, among in self.of(node):
             matches = self._matches(node) if matches is None else matches
@@ -110,17 +125,26 @@ class _Reasons:
 
 
 class Highlighter:
-    """Create it before the documents are read, because a read can expire one and change the index."""
+    """Applies HIGHLIGHT and SUMMARIZE to the rows of one page.
+
+    Create it before the documents are read, because a read can expire one and change the index.
+    """
 
     def __init__(
         self, query: QueryRequest, options: Options, index: SearchIndex, ids: Ids, styled: Styled
     ) -> None:
-        self._query, self._text, self._styled, self._budget = query, index.text, styled, query.budget
-        self._stop_words, postings = index.definition.stop_words, index.text.postings
+        self._query = query
+        self._text = index.text
+        self._styled = styled
+        self._budget = query.budget
+        self._stop_words = index.definition.stop_words
+        postings = index.text.postings
         self._languages = [index.text.languages[id_] if index.text.fields else None for id_ in ids.tolist()]
         numbers: dict[bytes, int] = {}
         self._common: dict[bytes, int] = {}
+        """The terms that are marked in every row, each with its number."""
         self._optional: list[tuple[dict[bytes, int], Mask]] = []
+        """Further terms, each with the rows in which they are marked."""
         for terms, among in _Reasons(query, options, index, ids).of(query.root):
             query.check()
             present = {
@@ -134,8 +158,11 @@ class Highlighter:
                 self._optional.append((present, among))
         total = len(index.ids) + 1
         self._rarities = [int(math.log2(1 + total / postings.count(term))) for term in numbers]
+        """By a term's number: its IDF, by which fragments are ranked."""
         self._initials = {term[:1] for term in numbers}
+        """The first bytes of the terms. They tell whether any is a stem or a sound."""
         self._letters = b"".join({term.removeprefix(STEM_MARK)[:1] for term in numbers})
+        """The letters with which a matching word can begin."""
         has_summaries = any(summary for _, (_, summary) in styled.values())
         self._exact_gap = marking_loops.MAX_GAP if has_summaries else 0
         self._added_bytes = 0
@@ -156,13 +183,15 @@ class Highlighter:
                     content[at] = self._in_text(content[at], *found)
 
     def _is_array(self, key: bytes, field: Field, text: bytes) -> bool:
-        """A string can start with a bracket too."""
+        """Return whether a JSON field's value is an array. A string can start with a bracket too."""
         if not text.startswith(b"["):
             return False
         return (stored_document(self._query.db, key).text(field.path, True) or b"").startswith(b"[[")
 
     def _begin(self, row: int) -> None:
-        self._terms, self._language = self._common, self._languages[row]
+        """Select the terms and the language for one row."""
+        self._terms = self._common
+        self._language = self._languages[row]
         self._is_segmented = chinese.is_segmented(self._language)
         if self._optional:
             self._terms = self._common.copy()
@@ -172,6 +201,7 @@ class Highlighter:
             self._budget.spend(len(self._optional) + len(self._terms) // 16)
 
     def _in_json(self, value: object, field: Field, style: Style) -> object:
+        """Apply a style to each string in a decoded JSON value or array."""
         if isinstance(value, list):
             return [self._in_json(each, field, style) for each in value]
         if isinstance(value, str):
@@ -179,7 +209,9 @@ class Highlighter:
         return value
 
     def _in_text(self, text: bytes, field: Field, style: Style) -> bytes:
-        (tags, summary), marks = style, self._marks(text, field)
+        """Return a text with its matching words tagged, cut down to fragments, or both."""
+        tags, summary = style
+        marks = self._marks(text, field)
         if not marks:
             return marking_loops.beginning(text, summary) if summary and not tags else text
         tags = tags or _NO_TAGS
@@ -191,15 +223,17 @@ class Highlighter:
         return marking_loops.summarized(text, marks, self._rarities, summary, tags, has_spaces)
 
     def _add_bytes(self, size: int) -> None:
-        """Long tags can make a reply far larger than its documents."""
+        """Count what the tags add, within `MAX_ADDED_BYTES`. Long ones can dwarf the documents."""
         self._added_bytes += size
         if self._added_bytes > MAX_ADDED_BYTES:
             raise CommandError(f"HIGHLIGHT and SUMMARIZE would add more than {MAX_ADDED_BYTES} bytes")
 
     def _marks(self, text: bytes, field: Field) -> list[marking_loops.Mark]:
-        indexed, terms, language = self._text.fields.get(field.name), self._terms, self._language
+        """Return the marks of the current row's terms in a text. A field that is not indexed has none."""
+        indexed = self._text.fields.get(field.name)
+        language = self._language
         self._budget.spend(4 + len(text) // 16)
-        if indexed is None or language is None or not terms:
+        if indexed is None or language is None or not self._terms:
             return []
         if len(text) > MAX_TEXT_BYTES:
             raise CommandError(f"HIGHLIGHT and SUMMARIZE take a text of at most {MAX_TEXT_BYTES} bytes")
@@ -208,7 +242,12 @@ class Highlighter:
         return self._find(text, indexed, language)
 
     def _find(self, text: bytes, indexed: TextField, language: bytes) -> list[marking_loops.Mark]:
-        words, terms = None, self._terms
+        """Find the words that match a term by themselves, by their stem or by their sound.
+
+        The text is split into words first only where the scan cannot skip words by their first letter.
+        """
+        words = None
+        terms = self._terms
         stems = stems_of(language) if indexed.is_stemmed and STEM_MARK in self._initials else None
         if indexed.has_sounds and SOUND_MARK in self._initials:
             words = split_words(text)

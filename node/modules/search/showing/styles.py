@@ -23,7 +23,10 @@ Style: TypeAlias = tuple[Tags | None, Summary | None]
 
 
 class Styles:
-    """Each dict is by the name of a field. None stands for a clause without FIELDS."""
+    """The tags and summaries that a query asks for, by the name of a field.
+
+    None stands for a clause without FIELDS.
+    """
 
     def __init__(self) -> None:
         self._tags: dict[bytes | None, Tags] = {}
@@ -32,10 +35,13 @@ class Styles:
         """The place of each field that FIELDS names. They come first in the reply."""
 
     def of(self, name: bytes) -> Style:
-        tags, summaries = self._tags, self._summaries
+        """Return a field's style: from a clause that names it, or else from one without FIELDS."""
+        tags = self._tags
+        summaries = self._summaries
         return tags.get(name) or tags.get(None), summaries.get(name) or summaries.get(None)
 
     def read(self, clause: str, words: Words) -> None:
+        """Read the arguments of a HIGHLIGHT or SUMMARIZE clause."""
         names = words.counted("FIELDS") if words.skip(b"FIELDS") else ()
         targets: Sequence[bytes | None] = names or [None]
         if clause == "HIGHLIGHT":
@@ -54,6 +60,7 @@ def _read_tags(words: Words) -> Tags:
 
 
 def _read_summary(words: Words) -> Summary:
+    """Read FRAGS, LEN and SEPARATOR, in any order."""
     summary = Summary()
     while True:
         if words.skip(b"FRAGS"):

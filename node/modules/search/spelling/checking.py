@@ -25,24 +25,28 @@ from shoal.node.modules.search.visibility import Visibility
 from shoal.node.modules.search.words import Words, shown, to_count
 from shoal.plugin import Answers, Call, CommandError, Reply
 
-MAX_DISTANCE, MAX_LETTERS = 4, 100
+MAX_DISTANCE = 4
+MAX_LETTERS = 100
 
 _IN_INDEX = "term exists in index"
 
 
 class SpellingOptions(Options):
-    distance, shows_counts = 1, False
+    distance = 1
+    shows_counts = False
 
     def __init__(self, words: Words) -> None:
-        """As in Redis, unknown words are skipped."""
+        """Parse the options of FT.SPELLCHECK. As in Redis, unknown words are skipped."""
         super().__init__(is_verbatim=True)
         self.dictionaries: dict[bytes, dict[bytes, None]] = {b"INCLUDE": {}, b"EXCLUDE": {}}
+        """The names of the dictionaries for each use, as ordered sets."""
         while keyword := words.keyword():
             self.shows_counts |= keyword == b"FULLSCOREINFO"
             if reader := _READERS.get(keyword):
                 reader(self, words)
 
     def read_distance(self, words: Words) -> None:
+        """Read the greatest Levenshtein distance of a correction."""
         if not words:
             raise CommandError("DISTANCE arg is given but no DISTANCE comes after")
         self.distance = to_count(words.take("DISTANCE")) or 0
@@ -52,6 +56,7 @@ class SpellingOptions(Options):
             )
 
     def read_terms(self, words: Words) -> None:
+        """Read `INCLUDE name` or `EXCLUDE name` after TERMS."""
         if len(words) < 2:
             raise CommandError("TERM arg is given but no TERM params comes after")
         if (names := self.dictionaries.get(words.keyword())) is None:
@@ -69,15 +74,18 @@ _READERS: Readers = {
 
 
 def ft_spellcheck(call: Call, name: bytes, query: bytes, *words: bytes) -> Reply:
+    """Return corrections for each word of a query that no document has, from all shards."""
     named_entry(call, name)
     request = SpellCheck(call, name, query, SpellingOptions(Words(words)))
     # Each shard must find the same words in the query, whatever its default is.
     command = b"FT.SPELLCHECK", query, *words, b"DIALECT", b"%d" % request.dialect
-    part, merge = partial(request.part, call), partial(request.merge, call)
+    part = partial(request.part, call)
+    merge = partial(request.merge, call)
     return ask_shards(call, request.entry, command, part, merge, request.options)
 
 
 def _words_in(node: nodes.Node | None) -> Iterator[nodes.Word]:
+    """Yield each word of a query, also those in phrases and tags. Patterns have none."""
     if isinstance(node, nodes.Word):
         yield node
     elif isinstance(node, nodes.Phrase):
@@ -94,12 +102,15 @@ def _words_in(node: nodes.Node | None) -> Iterator[nodes.Word]:
 
 
 class SpellCheck(QueryRequest):
+    """One FT.SPELLCHECK. Each shard runs `part`, and the node that was asked runs `merge`."""
+
     def __init__(self, call: Call, name: bytes, query: bytes, options: SpellingOptions) -> None:
         super().__init__(call, name, query, options)
         self.options = options
         self._words = [word for word in _words_in(self.root) if word.text]
 
     def _similar(self, word: bytes, terms: SortedList[bytes], present: Container[bytes]) -> list[bytes]:
+        """Return the terms within DISTANCE edits of a word. `present` has the same terms, for lookups."""
         self.check()
         if loops.letter_count(word) > MAX_LETTERS:
             return []
@@ -126,10 +137,14 @@ class SpellCheck(QueryRequest):
     def _candidates(
         self, index: SearchIndex, limits: Visibility | None, word: nodes.Word
     ) -> list[Any] | None:
-        """Return each similar word, its number of documents, and how many have it in the wanted fields."""
+        """Return each similar word, its number of documents, and how many have it in the wanted fields.
+
+        Returns None if some document has the word itself. With `limits`, only visible documents count.
+        """
         postings = index.text.postings
 
         def count(term: bytes, fields: nodes.Fields = None) -> int:
+            """Count the visible documents that have a term in these fields. None stands for all fields."""
             if term not in postings.lists or (
                 limits is None and fields is None and not index.expiries.counts
             ):
@@ -150,10 +165,18 @@ class SpellCheck(QueryRequest):
     # --- on the node that was asked ----------------------------------------------------------------
 
     def merge(self, call: Call, parts: Answers) -> Reply:
+        """Build the reply from the shards' candidates and the dictionaries.
+
+        A word needs no correction if some shard has it, or an EXCLUDE dictionary does. The score of a
+        correction is the share of the documents that have it, or with FULLSCOREINFO their number.
+        """
         self.limit_time(call, self.timeout_ms * 1_000_000)
-        included, excluded = self._dictionaries(call, b"INCLUDE"), self._dictionaries(call, b"EXCLUDE")
-        total, shows_counts = sum([part[0] for part in parts]), self.options.shows_counts
-        divisor, results = 1 if shows_counts else max(total, 1), list[tuple[bytes, Reply]]()
+        included = self._dictionaries(call, b"INCLUDE")
+        excluded = self._dictionaries(call, b"EXCLUDE")
+        total = sum([part[0] for part in parts])
+        shows_counts = self.options.shows_counts
+        divisor = 1 if shows_counts else max(total, 1)
+        results = list[tuple[bytes, Reply]]()
         for word, *found in zip(self._words, *[part[1] for part in parts], strict=True):
             self.budget.spend(len(excluded))
             term = loops.folded(word.text)
@@ -171,6 +194,7 @@ class SpellCheck(QueryRequest):
         return [*[total] * shows_counts, *([b"TERM", *result] for result in results)]
 
     def _dictionaries(self, call: Call, use: bytes) -> list[Dictionary]:
+        """Return the dictionaries that the query names for INCLUDE or EXCLUDE."""
         try:
             return [call.module_data(Dictionaries).by_name[name] for name in self.options.dictionaries[use]]
         except KeyError as error:
@@ -179,7 +203,13 @@ class SpellCheck(QueryRequest):
     def _corrections(
         self, word: bytes, found: Sequence[list[Any]], included: list[Dictionary]
     ) -> list[tuple[bytes, int]]:
-        counts, wanted = Counter[bytes](), set[bytes]()
+        """Return a word's corrections with their numbers of documents, the most frequent first.
+
+        They are the shards' candidates that occur in the wanted fields, and the similar words of the
+        `included` dictionaries, which count 0.
+        """
+        counts = Counter[bytes]()
+        wanted = set[bytes]()
         for candidates in found:
             for term, count, in_fields in candidates:
                 counts[term] += count

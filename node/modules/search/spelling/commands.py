@@ -11,13 +11,19 @@ from shoal.node.modules.search.spelling.spreading import spread
 from shoal.node.modules.search.spelling.stamps import Stamps
 from shoal.plugin import Call, CommandError, Reply, SetReply
 
-MAX_WORDS, MAX_BYTES = 250_000, 8 << 20
-"""For all dictionaries together, because a snapshot saves them in one step."""
-MAX_DICTIONARIES, MAX_NAME_BYTES, MAX_AT_ONCE, MAX_SPELLINGS = 10_000, 256, 50_000, 256
+# For all dictionaries together, because a snapshot saves them in one step.
+MAX_WORDS = 250_000
+MAX_BYTES = 8 << 20
+MAX_DICTIONARIES = 10_000
+MAX_NAME_BYTES = 256
+MAX_AT_ONCE = 50_000
+MAX_SPELLINGS = 256
 
 
 def ft_dictadd(call: Call, name: bytes, *arguments: bytes) -> Reply:
-    dictionaries, words = call.module_data(Dictionaries), _valid_words(call, name, arguments)
+    """Add words to a dictionary, which is created if need be. Returns how many were new on this node."""
+    dictionaries = call.module_data(Dictionaries)
+    words = _valid_words(call, name, arguments)
     new = [word for word in words if not dictionaries.has(name, word)]
     if not call.is_replaying:
         _check_room(dictionaries, name, new)
@@ -32,7 +38,9 @@ def ft_dictadd(call: Call, name: bytes, *arguments: bytes) -> Reply:
 
 
 def ft_dictdel(call: Call, name: bytes, *arguments: bytes) -> Reply:
-    dictionaries, words = call.module_data(Dictionaries), _valid_words(call, name, arguments)
+    """Delete words from a dictionary. Returns how many it had on this node."""
+    dictionaries = call.module_data(Dictionaries)
+    words = _valid_words(call, name, arguments)
     present = [word for word in words if dictionaries.has(name, word)]
     if is_spread(call) and not call.is_replaying:
         return spread(call, name, words, True, len(present))
@@ -41,6 +49,7 @@ def ft_dictdel(call: Call, name: bytes, *arguments: bytes) -> Reply:
 
 
 def _valid_words(call: Call, name: bytes, words: Sequence[bytes]) -> list[bytes]:
+    """Check the command's limits, and return its distinct words without those that Redis cannot hold."""
     if len(words) > MAX_AT_ONCE and not call.is_replaying:
         raise CommandError(f"The command has more than {MAX_AT_ONCE} words")
     if len(name) > MAX_NAME_BYTES and not call.is_replaying:
@@ -49,9 +58,12 @@ def _valid_words(call: Call, name: bytes, words: Sequence[bytes]) -> list[bytes]
 
 
 def _check_room(dictionaries: Dictionaries, name: bytes, new: list[bytes]) -> None:
-    dictionary, names = dictionaries.by_name.get(name), len(dictionaries.by_name)
+    """Raise an error if these new words would exceed a limit on dictionaries, words, bytes or spellings."""
+    dictionary = dictionaries.by_name.get(name)
+    names = len(dictionaries.by_name)
     if dictionary is None and names >= MAX_DICTIONARIES:
         raise CommandError(f"Maximum number of dictionaries ({MAX_DICTIONARIES}) reached")
+    # `count` includes one `ITSELF` for each dictionary.
     if (
         dictionaries.count - names + len(new) > MAX_WORDS
         or dictionaries.size + sum(map(len, new)) > MAX_BYTES
@@ -68,7 +80,7 @@ def _check_room(dictionaries: Dictionaries, name: bytes, new: list[bytes]) -> No
 def _change(
     call: Call, command: bytes, change: Callable[[bytes, bytes], bool], name: bytes, words: list[bytes]
 ) -> None:
-    """The words lose any stamps from a time in a cluster."""
+    """Apply `change` to each word on this node alone. The words lose any stamps from a time in a cluster."""
     stamps = call.module_data(Stamps)
     for word in words:
         change(name, word)

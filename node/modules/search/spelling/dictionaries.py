@@ -15,10 +15,13 @@ ITSELF = b""
 """This word stands for the dictionary, which exists even without other words."""
 WORDS_PER_COMMAND = 1000
 
-_DICTIONARY_BYTES, _WORD_BYTES = 700, 140
+_DICTIONARY_BYTES = 700
+_WORD_BYTES = 140
 
 
 class Dictionary:
+    """A set of words. `terms` has their case-folded forms in order, for the search for similar ones."""
+
     __slots__ = ("spellings", "terms")
 
     def __init__(self) -> None:
@@ -44,35 +47,44 @@ class Dictionaries(ModuleData):
         return found is not None and (word == ITSELF or word in found.spellings.get(loops.folded(word), ()))
 
     def add(self, name: bytes, word: bytes) -> bool:
-        """Returns whether the word is new."""
+        """Add a word, and the dictionary if it is missing. Returns whether the word is new."""
         if is_new := name not in self.by_name:
             self.by_name[name] = Dictionary()
             self.count += 1
         if word == ITSELF:
             return is_new
-        dictionary, term = self.by_name[name], loops.folded(word)
+        dictionary = self.by_name[name]
+        term = loops.folded(word)
         others = dictionary.spellings.get(term, ())
         if word in others:
             return False
         if not others:
             dictionary.terms.add(term)
-        dictionary.spellings[term] = (*others, term if term == word else word)
-        self.count, self.size = self.count + 1, self.size + len(word)
+        dictionary.spellings[term] = (*others, term if term == word else word)  # shares equal bytes
+        self.count += 1
+        self.size += len(word)
         return True
 
     def remove(self, name: bytes, word: bytes) -> bool:
+        """Remove a word, and return whether it was present. The dictionary stays even if it is then empty."""
         if word == ITSELF or not self.has(name, word):
             return False
-        dictionary, term = self.by_name[name], loops.folded(word)
+        dictionary = self.by_name[name]
+        term = loops.folded(word)
         if others := [each for each in dictionary.spellings.pop(term) if each != word]:
             dictionary.spellings[term] = tuple(others)
         else:
             dictionary.terms.remove(term)
-        self.count, self.size = self.count - 1, self.size - len(word)
+        self.count -= 1
+        self.size -= len(word)
         return True
 
     def flushed(self) -> bool:
-        had_some, self.by_name, self.count, self.size = bool(self.by_name), {}, 0, 0
+        """Delete all dictionaries at a flush. Returns whether there were any."""
+        had_some = bool(self.by_name)
+        self.by_name = {}
+        self.count = 0
+        self.size = 0
         return had_some
 
     def held_bytes(self) -> int:
@@ -88,6 +100,7 @@ class Dictionaries(ModuleData):
                 yield b"FT.DICTADD", name, *words[start : start + WORDS_PER_COMMAND]
 
     def save(self) -> Iterator[Item]:
+        """Yield each dictionary's name, its number of words, and each word with a score."""
         yield len(self.by_name)
         for name, dictionary in self.by_name.items():
             words = dictionary.words()
@@ -98,6 +111,7 @@ class Dictionaries(ModuleData):
 
     @classmethod
     def load(cls, items: Items) -> Loading[Self]:
+        """Read what `save` writes. Each string ends with a zero byte, and the scores are ignored."""
         dictionaries = cls()
         for _ in range((yield from items.unsigned())):
             name = (yield from items.string())[:-1]

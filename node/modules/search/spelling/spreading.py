@@ -36,7 +36,10 @@ RECORDS_PER_ROUND = 4000
 
 
 def spread(call: Call, name: bytes, words: Iterable[bytes], deletes: bool, reply: Reply) -> Reply:
-    """A word that does not change here gets a new stamp too, because this node may have missed a change."""
+    """Add or delete words on this node and on all other shards, and then return `reply`.
+
+    A word that does not change here gets a new stamp too, because this node may have missed a change.
+    """
     stamp = call.module_data(Stamps).next_stamp(call.now_ms) + DELETED * deletes
     records = [((name, word), stamp) for word in words]
     _adopt(call, records)
@@ -50,8 +53,13 @@ def _send(
 
 
 def ft_dictsync(call: Call, *arguments: bytes) -> Reply:
+    """Adopt the stamped words that another node sends, or with FORGET discard those from before a flush.
+
+    Shortly after a flush, LATE records are ignored, so that no word returns amid a flush of all shards.
+    """
     check_shared(call)
-    words, records = Words(arguments), []
+    words = Words(arguments)
+    records = []
     mode = words.choice("the mode", MODES)
     if mode == FORGET:
         return _forget(call, words.count("a stamp"))
@@ -63,13 +71,17 @@ def ft_dictsync(call: Call, *arguments: bytes) -> Reply:
 
 
 def _adopt(call: Call, records: Iterable[Record]) -> None:
+    """Apply the records that are newer than this node's, and propagate those."""
     if newer := _apply(call, records):
         call.module_data_changed(keeps_indexes=True)
         call.propagate(SYNC, NOW, *to_words(newer))
 
 
 def _apply(call: Call, records: Iterable[Record]) -> list[Record]:
-    dictionaries, stamps, newer = call.module_data(Dictionaries), call.module_data(Stamps), []
+    """Add or delete each word whose stamp is greater than this node's. Returns the records that were."""
+    dictionaries = call.module_data(Dictionaries)
+    stamps = call.module_data(Stamps)
+    newer = []
     for key, stamp in records:
         if stamp > stamps.of(key):
             (dictionaries.remove if stamp & DELETED else dictionaries.add)(*key)
@@ -80,7 +92,7 @@ def _apply(call: Call, records: Iterable[Record]) -> list[Record]:
 
 
 def _forget(call: Call, last: int) -> Reply:
-    """All shards were flushed after this stamp."""
+    """Discard all words with a stamp up to `last`, after which all shards were flushed."""
     stamps = call.module_data(Stamps)
     if stamps.lowest <= last:
         call.module_data(Dictionaries).flushed()
@@ -90,7 +102,10 @@ def _forget(call: Call, last: int) -> Reply:
 
 
 def ft_dictdigest(call: Call) -> Reply:
-    """Clients flush no primary without slots, so it has no say in whether all are flushed."""
+    """Return the digests of the buckets, and the highest stamp at this shard's last flush.
+
+    Clients flush no primary without slots, so it has no say in whether all are flushed, and gives None.
+    """
     stamps = call.module_data(Stamps)
     if not call.has_slots:
         stamps.at_flush = 0
@@ -98,9 +113,14 @@ def ft_dictdigest(call: Call) -> Reply:
 
 
 def compare_with_shards(call: Call, execute: Execute) -> None:
+    """The anti-entropy timer: compare digests with all primaries, and send the buckets that differ.
+
+    If every shard was flushed after some of this node's words were stamped, all are told to forget those.
+    """
     if not call.is_clustered:
         return
-    stamps, now_ms = call.module_data(Stamps), call.steady_ms
+    stamps = call.module_data(Stamps)
+    now_ms = call.steady_ms
     if stamps.awaits_other_flushes(now_ms) or not call.is_primary or now_ms < stamps.next_comparison_ms:
         return
     _stamp_the_rest(call, stamps)
@@ -108,6 +128,7 @@ def compare_with_shards(call: Call, execute: Execute) -> None:
         return
 
     def merge(answers: Answers) -> Reply:
+        """Send FORGET after a flush of all shards, or else the buckets that differ."""
         stamps.next_comparison_ms = now_ms + max(COMPARE_EVERY_MS, COMPARE_MS_PER_SHARD * len(answers))
         flushed = min((stamp for _, stamp in answers if stamp is not None), default=0)
         if answers.is_complete and stamps.lowest <= flushed:
@@ -122,8 +143,9 @@ def compare_with_shards(call: Call, execute: Execute) -> None:
 
 
 def _stamp_the_rest(call: Call, stamps: Stamps) -> None:
-    """Words from Redis, or from outside a cluster, count as new."""
-    dictionaries, stamp = call.module_data(Dictionaries), stamps.next_stamp(call.now_ms)
+    """Give a new stamp to each word that has none, such as those from Redis or from outside a cluster."""
+    dictionaries = call.module_data(Dictionaries)
+    stamp = stamps.next_stamp(call.now_ms)
     for name, dictionary in dictionaries.by_name.items():
         for word in (ITSELF, *dictionary.words()) if stamps.word_count < dictionaries.count else ():
             if not stamps.of((name, word)):
@@ -132,10 +154,11 @@ def _stamp_the_rest(call: Call, stamps: Stamps) -> None:
 
 def _differing(stamps: Stamps, digests: set[bytes]) -> list[Record]:
     """Return the records of the next buckets in which some shard differs."""
-    own, records = stamps.digests(), list[Record]()
+    own = stamps.digests()
+    records = list[Record]()
     for _ in range(BUCKETS if digests - {own} else 0):
         number = stamps.next_bucket = (stamps.next_bucket + 1) % BUCKETS
-        place = slice(8 * number, 8 * number + 8)
+        place = slice(8 * number, 8 * number + 8)  # each digest has 8 bytes
         if any(other[place] != own[place] for other in digests):
             records += stamps.buckets[number].stamps.items()
         if len(records) >= RECORDS_PER_ROUND:

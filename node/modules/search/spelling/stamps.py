@@ -22,7 +22,8 @@ from shoal.plugin import Item, Items, Loading, ModuleData, data_type
 SYNC = b"FT._DICTSYNC"
 NOW, LATE, FORGET = MODES = b"NOW", b"LATE", b"FORGET"
 """FT._DICTSYNC has a new change, changes that a shard may have missed, or the last stamp before a flush."""
-BUCKETS, DELETIONS_PER_BUCKET = 256, 1024
+BUCKETS = 256
+DELETIONS_PER_BUCKET = 1024
 DELETED = 1
 """The lowest bit of a stamp. The others are Unix milliseconds, but above all that the node has seen."""
 RETURN_MS = 3000
@@ -32,14 +33,18 @@ Key: TypeAlias = tuple[bytes, bytes]
 """A dictionary's name and a word."""
 Record: TypeAlias = tuple[Key, int]
 
-_RECORD_BYTES, _NO_STAMP = 200, 1 << 63
+_RECORD_BYTES = 200
+_NO_STAMP = 1 << 63
 
 
 def to_words(records: Iterable[Record]) -> list[bytes]:
+    """Encode records as the arguments of FT._DICTSYNC."""
     return [each for (name, word), stamp in records for each in (name, word, b"%d" % stamp)]
 
 
 class Bucket:
+    """The stamps of the words with one hash value. `digest` is the XOR of a hash of each record."""
+
     __slots__ = ("deletions", "digest", "stamps")
 
     def __init__(self) -> None:
@@ -49,29 +54,37 @@ class Bucket:
 
 @data_type("shoal-ftd")
 class Stamps(ModuleData):
+    """The stamp of each word of all dictionaries, including words that have been deleted."""
+
     is_optional = is_built_in = True
 
     def __init__(self) -> None:
         self._clear()
         self.highest = self.next_comparison_ms = self.next_bucket = 0
+        """`highest` is the greatest stamp seen, and `next_bucket` is where the last comparison stopped."""
         self.at_flush = 0
         """`highest` at the last flush. It is not saved: a node that forgets a flush keeps the words."""
-        self._is_newly_flushed, self._flush_ends_ms = False, 0
+        self._is_newly_flushed = False
+        self._flush_ends_ms = 0
 
     def _clear(self) -> None:
+        """Remove all records. `highest` stays, so that later stamps remain greater."""
         self.buckets = [Bucket() for _ in range(BUCKETS)]
         self._crowded: set[Bucket] = set()
+        """The buckets with more than `DELETIONS_PER_BUCKET` deletions."""
         self.word_count = self._size = 0
         self.lowest = _NO_STAMP
         """No stamp is below it."""
 
     def of(self, key: Key) -> int:
+        """Return a word's stamp, or 0 if it has none."""
         return self.buckets[_hash(key) % BUCKETS].stamps.get(key, 0)
 
     def put(self, key: Key, stamp: int) -> None:
-        """A stamp of 0 removes the record."""
+        """Set a word's stamp, and update its bucket's digest and the counts. A stamp of 0 removes it."""
         number = _hash(key)
         bucket = self.buckets[number % BUCKETS]
+        # Take the old stamp out of the digest and the counts, and put the new one in.
         for each, sign in ((bucket.stamps.pop(key, 0), -1), (stamp, 1)):
             if each:
                 bucket.digest ^= xxh3_64_intdigest(b"%d" % each, number)
@@ -80,11 +93,13 @@ class Stamps(ModuleData):
                 self._size += sign * (_RECORD_BYTES + len(key[0]) + len(key[1]))
         if stamp:
             bucket.stamps[key] = stamp
-            self.lowest, self.highest = min(self.lowest, stamp), max(self.highest, stamp)
+            self.lowest = min(self.lowest, stamp)
+            self.highest = max(self.highest, stamp)
         if bucket.deletions > DELETIONS_PER_BUCKET:
             self._crowded.add(bucket)
 
     def forget_old_deletions(self) -> None:
+        """Keep only the newest `DELETIONS_PER_BUCKET` deletions in each bucket."""
         while self._crowded:
             bucket = next(iter(self._crowded))
             deletions = sorted([(stamp, key) for key, stamp in bucket.stamps.items() if stamp & DELETED])
@@ -99,21 +114,26 @@ class Stamps(ModuleData):
         return later
 
     def next_stamp(self, now_ms: int) -> int:
+        """Return a stamp above all that this node has seen, with its `DELETED` bit clear."""
         return 2 * max(now_ms, self.highest // 2 + 1)
 
     def digests(self) -> bytes:
         return pack(f"<{BUCKETS}Q", *[bucket.digest for bucket in self.buckets])
 
     def flushed(self) -> bool:
-        had_some, self.at_flush, self._is_newly_flushed = not self.is_empty(), self.highest, True
+        """Forget all stamps at a flush, and remember the highest. Returns whether there were any."""
+        had_some = not self.is_empty()
+        self.at_flush = self.highest
+        self._is_newly_flushed = True
         if had_some:
             self._clear()
         return had_some
 
     def awaits_other_flushes(self, now_ms: int) -> bool:
-        """The wait begins with the first call after a flush."""
+        """Return whether a flush is less than `RETURN_MS` old, counted from the first call after it."""
         if self._is_newly_flushed:
-            self._is_newly_flushed, self._flush_ends_ms = False, now_ms + RETURN_MS
+            self._is_newly_flushed = False
+            self._flush_ends_ms = now_ms + RETURN_MS
         return now_ms < self._flush_ends_ms
 
     def held_bytes(self) -> int:
@@ -126,11 +146,12 @@ class Stamps(ModuleData):
         return ((SYNC, NOW, *to_words(bucket.stamps.items())) for bucket in self.buckets if bucket.stamps)
 
     def save(self) -> Iterator[Item]:
-        """One string takes a fraction of the time that three items for each word would."""
+        """Yield all stamps as one string, which takes a fraction of the time of three items for each word."""
         yield msgspec.msgpack.encode([bucket.stamps for bucket in self.buckets])
 
     @classmethod
     def load(cls, items: Items) -> Loading[Self]:
+        """Read what `save` writes, and rebuild the digests."""
         stamps = cls()
         for bucket in msgspec.msgpack.decode((yield from items.string()), type=list[dict[Key, int]]):
             for key, stamp in bucket.items():

@@ -10,17 +10,29 @@ from shoal.node.modules.search.suggesting.suggestions import Suggestions
 from shoal.node.modules.search.words import MISSING, OUT_OF_BOUNDS, WRONG_TYPE, shown, to_number
 from shoal.plugin import Budget, Call, CommandError, Reply
 
-MAX_PREFIX_LETTERS, MAX_PREFIX_BYTES = 99, 199
+MAX_PREFIX_LETTERS = 99
+MAX_PREFIX_BYTES = 199
 MAX_RESULTS = 100_000
 
-_EXACT_SCORE, _FUZZY_FACTOR, _TRIM_RATIO = 2.0**31, math.exp(-2), 10
+_EXACT_SCORE = 2.0**31
+"""Replaces the score of a suggestion that equals the prefix, so that it comes first."""
+_FUZZY_FACTOR = math.exp(-2)
+"""Multiplies the score of a suggestion that needs one edit of the prefix."""
+_TRIM_RATIO = 10
+"""TRIM drops a suggestion whose rank is less than the best one divided by this."""
 _FEW = 100
+"""A search for at most this many suggestions is too short to need a timeout."""
 _SWITCHES = frozenset((b"FUZZY", b"WITHSCORES", b"WITHPAYLOADS", b"TRIM", b"OPTIMIZE"))
 
 
 def ft_sugadd(call: Call, key: bytes, text: bytes, number: bytes, *options: bytes) -> Reply:
+    """Add a suggestion or change its score, and return how many the key has.
+
+    A score of 0, or a text that Redis cannot hold, adds nothing. The key is created even then.
+    """
     adds, payload = _add_options(options) if options else (False, b"")
-    existing, score = call.db.change_as(key, Suggestions), to_number(number)
+    existing = call.db.change_as(key, Suggestions)
+    score = to_number(number)
     if score is None:
         raise CommandError("ERR invalid score")
     suggestions = Suggestions() if existing is None else existing
@@ -33,9 +45,12 @@ def ft_sugadd(call: Call, key: bytes, text: bytes, number: bytes, *options: byte
 
 
 def _add_options(options: tuple[bytes, ...]) -> tuple[bool, bytes]:
+    """Parse the options of FT.SUGADD. Returns whether INCR is given, and the payload."""
     if len(options) > 3:
         raise CommandError("ERR wrong number of arguments for 'ft.sugadd' command")
-    adds, payload, words = False, b"", iter(options)
+    adds = False
+    payload = b""
+    words = iter(options)
     for word in words:
         if word.upper() == b"INCR":
             adds = True
@@ -49,6 +64,7 @@ def _add_options(options: tuple[bytes, ...]) -> tuple[bool, bytes]:
 
 
 def ft_sugdel(call: Call, key: bytes, text: bytes) -> Reply:
+    """Delete a suggestion. Returns 1 if it was present, and otherwise 0."""
     if call.is_replaying and not isinstance(call.db.peek(key), Suggestions):
         return 0  # Redis propagates the command before it checks the key's type
     suggestions = call.db.change_as(key, Suggestions)
@@ -64,6 +80,7 @@ def ft_suglen(call: Call, key: bytes) -> Reply:
 
 
 def ft_sugget(call: Call, key: bytes, prefix: bytes, *options: bytes) -> Reply:
+    """Return the best suggestions that begin with a prefix, with their scores and payloads if asked for."""
     if len(options) > 7:
         raise CommandError("ERR wrong number of arguments for 'ft.sugget' command")
     if len(prefix) > MAX_PREFIX_BYTES:
@@ -90,7 +107,10 @@ def ft_sugget(call: Call, key: bytes, prefix: bytes, *options: bytes) -> Reply:
 
 
 def _get_options(options: tuple[bytes, ...]) -> tuple[int, list[bytes]]:
-    count, switches, words = 5, [], iter(options)
+    """Parse the options of FT.SUGGET. Returns MAX, which is 5 by default, and the other keywords."""
+    count = 5
+    switches = []
+    words = iter(options)
     for word in words:
         if (keyword := word.upper()) in _SWITCHES:
             switches.append(keyword)
@@ -108,16 +128,25 @@ def _get_options(options: tuple[bytes, ...]) -> tuple[int, list[bytes]]:
 def _best(
     call: Call, table: loops.Table, prefix: bytes, count: int, is_fuzzy: bool
 ) -> list[tuple[bytes, float, bytes]]:
+    """Return the text, rank and payload of the `count` best suggestions for a prefix.
+
+    The search covers ranges of keys, none of them twice: the exact match, the other completions, and with
+    `is_fuzzy` the completions of each prefix that is one edit away.
+    """
     check = Budget.for_read(call, timeout_ms=TIMEOUT(call)).check if count > _FEW else None
-    best, start = loops.Best(table, count, len(prefix), check), loops.folded(prefix)
-    after_exact, beyond = start + b"\0\0", start + loops.BEYOND
+    best = loops.Best(table, count, len(prefix), check)
+    start = loops.folded(prefix)
+    after_exact = start + b"\0\0"
+    beyond = start + loops.BEYOND
     best.search(start, after_exact, 1.0, _EXACT_SCORE)
     best.search(after_exact, beyond, 1.0, 0.0)
+    # The last prefix whose range was searched. They are sorted, so those that extend it follow it.
     covered = loops.BEYOND
     for other in sorted(loops.one_edit_away(start, table.first_from, True)) if is_fuzzy else ():
         if other.startswith(covered):
             continue
         covered = other
+        # This range contains that of the typed prefix, so search only on both sides of that.
         if start.startswith(other):
             best.search(other, start, _FUZZY_FACTOR, 0.0)
             best.search(beyond, other + loops.BEYOND, _FUZZY_FACTOR, 0.0)

@@ -10,7 +10,10 @@ from shoal.node.modules.search.index.loops import suggestion_loops as loops
 from shoal.plugin import Item, Items, Loading, ModuleValue, data_type
 
 _WITHOUT_PAYLOADS = 0
-_TABLE_BYTES, _CHUNK_BYTES, _ENTRY_BYTES, _PAYLOAD_BYTES = 250, 480, 76, 40
+_TABLE_BYTES = 250
+_CHUNK_BYTES = 480
+_ENTRY_BYTES = 76
+_PAYLOAD_BYTES = 40
 
 
 @data_type("trietype0", version=1, also_loads=[_WITHOUT_PAYLOADS])
@@ -38,6 +41,7 @@ class Suggestions(ModuleValue):
         return list(self.table.chunks)
 
     def check(self) -> None:
+        """Raise `ValueError` unless the keys are in order, can be found, and agree with the counts."""
         table = self.table
         keys = [key for chunk in table.chunks for key in chunk.keys]
         payloads = [payload for chunk in table.chunks for payload in chunk.payloads if payload]
@@ -55,9 +59,11 @@ class Suggestions(ModuleValue):
 
     @classmethod
     def load(cls, items: Items) -> Loading[Self]:
+        """Read what `save` writes. Each string ends with a zero byte, and version 0 has no payloads."""
         suggestions = cls()
         for _ in range((yield from items.unsigned())):
-            text, score = (yield from items.string())[:-1], (yield from items.double())
+            text = (yield from items.string())[:-1]
+            score = yield from items.double()
             payload = b"" if items.version == _WITHOUT_PAYLOADS else (yield from items.string())[:-1]
             if loops.fits(text):  # Redis skips the others too
                 suggestions.table.put(text, score, payload, False)

@@ -32,6 +32,14 @@ cdef inline double* doubles(numbers) except NULL:
     return <double*>contents(numbers)
 
 
+cdef inline int reverse(numbers) except -1:
+    cdef uint64_t* data = words(numbers)
+    cdef Py_ssize_t low, last = len(numbers) - 1
+    for low in range((last + 1) >> 1):
+        data[low], data[last - low] = data[last - low], data[low]
+    return 0
+
+
 cdef inline uint64_t bits_at(const uint64_t* data, uint64_t length, uint64_t rest, uint64_t at) noexcept:
     cdef uint64_t index = at >> 6, skipped = at & 63
     if index >= length:
