@@ -64,6 +64,8 @@ class BecomePrimary:
 
     has_all_writes: bool = False
     """Whether this node is known to have reached the former primary's final offset."""
+    may_undo: bool = False
+    """If the preceding save fails: whether to step `WinNotSaved`, instead of postponing this effect."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -130,6 +130,19 @@ class DataLoaded:
 
 
 @dataclass(frozen=True, slots=True)
+class WinNotSaved:
+    """The save before a `BecomePrimary` with `may_undo` has failed, so the server is still a replica."""
+
+
+@dataclass(frozen=True, slots=True)
+class AboutToStop:
+    """The node has finished its data files, and stops once the open elections allow that."""
+
+    within_ms: int
+    """The longest that it waits for them."""
+
+
+@dataclass(frozen=True, slots=True)
 class Stopping:
     """The node has finished its data files, and exits once it has saved nodes.conf. This has no effects."""
 
@@ -435,6 +448,8 @@ Event = (
     | ReplicasObserved
     | HealthChanged
     | DataLoaded
+    | WinNotSaved
+    | AboutToStop
     | Stopping
     | DatasetCopied
     | WritesPaused

@@ -51,13 +51,21 @@ def send_status(
 
     If `change_key` is given, it is compared instead of the status.
     """
-    link = node.link
     change_key = status if change_key is None else change_key
-    if link is None or not is_due(context, node, module, change_key, every_ms):
+    if not is_due(context, node, module, change_key, every_ms):
         return False
+    send_now(context, node, module, status, kind, change_key)
+    return True
+
+
+def send_now(
+    context: Context, node: Node, module: int, status: Status, kind: int, change_key: object
+) -> None:
+    """Send a status that `is_due`."""
+    link = node.link
+    assert link is not None, "a status is due only on an open link"
     link.sent_statuses[module] = change_key, context.now_ms
     context.send(link, Module(context.header(), module, kind, status.encode()))
-    return True
 
 
 def is_due(context: Context, node: Node, module: int, change_key: object, every_ms: float) -> bool:

@@ -28,6 +28,7 @@ from shoal.cluster.bus.messages import Header
 from shoal.cluster.durable import term_fencing, terms
 from shoal.cluster.effects import AnswerAdmin, Effect, Level, TopologyChanged
 from shoal.cluster.events import (
+    AboutToStop,
     AdminRequest,
     ClaimSlots,
     DataLoaded,
@@ -62,6 +63,7 @@ from shoal.cluster.events import (
     SnapshotTaken,
     Stopping,
     Tick,
+    WinNotSaved,
     WritesPaused,
 )
 from shoal.cluster.failover import (
@@ -69,11 +71,12 @@ from shoal.cluster.failover import (
     empty_restart,
     fast_failover,
     manual_failover,
+    open_elections,
     own_progress,
     resignation,
     shard_data,
     successors,
-    voting,
+    unsaved_win,
 )
 from shoal.cluster.health import clean_stops, cluster_state, copy_status, data_age, replica_progress, reports
 from shoal.cluster.layout import desired_states, discovery, executor, join, readiness, rejoin
@@ -105,7 +108,7 @@ from shoal.cluster.state.stop_records import Restart
 from shoal.cluster.state.term_state import TermState
 from shoal.cluster.state.view import ClusterView
 from shoal.cluster.ticks import Ticker
-from shoal.cluster.voters import fencing
+from shoal.cluster.voters import absent_owners, fencing
 
 
 class ClusterMachine:
@@ -293,9 +296,9 @@ class ClusterMachine:
         """Whether a majority of the nodes that store the fencing table answers."""
         return not fencing.why_no_majority(self.view)
 
-    def awaits_election_result(self, now_ms: int) -> bool:
-        """Whether this node has just voted, and has yet to hear of a winner."""
-        return voting.awaits_result(self.view, now_ms)
+    def has_open_elections(self, now_ms: int) -> bool:
+        """Whether a replica may still win with the votes that it has requested. See open_elections.py."""
+        return bool(absent_owners.candidates(self._context, now_ms))
 
     def awaits_successor(self, successor: Node) -> bool:
         """Whether the voters and the acceptors have yet to follow this node's handover to `successor`."""
@@ -357,7 +360,11 @@ class ClusterMachine:
                 self._ticker.tick(event)
             case ReplicationProgress():
                 own_progress.update(context, event)
+            case AboutToStop():
+                open_elections.cancel_all(context, event.within_ms)
+                return context.finish()
             case Stopping():
+                open_elections.stop(context)
                 clean_stops.stop(context, is_in_script=event.is_in_script)
                 return context.finish()
             case ReplicasObserved():
@@ -487,6 +494,8 @@ def _dispatch(context: MachineContext, event: Event) -> AnswerAdmin | None:
             fast_failover.announce_snapshot(context)
         case HealthChanged():
             resignation.record_health(context, event)
+        case WinNotSaved():
+            unsaved_win.undo(context)
         case WritesPaused(offset):
             context.offset = offset
             manual_failover.on_writes_paused(context)
@@ -515,7 +524,7 @@ def _dispatch(context: MachineContext, event: Event) -> AnswerAdmin | None:
 
 
 def _on_settings_changed(context: Context) -> None:
-    if context.settings.announce_ip != context.announced_ip:
+    if context.settings.announce_ip != context.own_address.announced_ip:
         links.warn_of_announced_ip(context)
     links.warn_of_client_address(context)
     _apply_settings(context)

@@ -23,7 +23,7 @@ from shoal.cluster.bus.messages import (
 from shoal.cluster.durable import terms
 from shoal.cluster.effects import DeliverPublish, Level
 from shoal.cluster.events import MessageReceived
-from shoal.cluster.failover import election, manual_failover, voting
+from shoal.cluster.failover import election, manual_failover, open_elections
 from shoal.cluster.health import clean_stops, cluster_state, data_age, reports
 from shoal.cluster.layout import discovery, join, statuses
 from shoal.cluster.machine_context import MachineContext
@@ -43,7 +43,7 @@ from shoal.cluster.state import (
 from shoal.cluster.state.context import Context, message_type, packet_count
 from shoal.cluster.state.health import MessageKind
 from shoal.cluster.state.node import Link, Node
-from shoal.cluster.voters import compaction, fencing, reconfiguration
+from shoal.cluster.voters import absent_owners, compaction, fencing, reconfiguration
 
 MAX_HANDSHAKES = 256
 """Beyond this many, a MEET from an unknown node is ignored. Each handshake holds a socket."""
@@ -67,7 +67,12 @@ def receive(context: MachineContext, event: MessageReceived) -> None:
         return
     sender = _sender(context, link, header)
     if sender is not None:
-        _record_sender(context, sender, header, may_be_cached=isinstance(message, Update))
+        is_heartbeat = isinstance(message, Update) and message.node == sender.id
+        _record_sender(context, sender, header, may_be_cached=is_heartbeat)
+        has_returned = failure_detection.receive_header(context, sender, header)
+        if has_returned and sender is context.myself.primary:
+            election.give_up(context)
+        open_elections.receive_header(context, sender, header)
         clean_stops.receive_header(context, sender, header, link)
     if isinstance(message, Ping):
         _on_ping(context, event, message, link, sender)
@@ -111,18 +116,18 @@ def _on_other(
         case Module() as module:
             _on_module(context, sender, module, link)
         case Fail(_, node_id):
-            failure_detection.receive_fail(context, sender, node_id)
+            failure_detection.receive_fail(context, sender, header, node_id)
         case Publish(_, messages, sharded):
             context.emit(DeliverPublish(messages, sharded))
         case FailoverAuthRequest():
             election.record_rival(context, header)
-            voting.grant_or_deny_vote(context, sender, header, link)
+            open_elections.receive_request(context, sender, header, link)
         case FailoverAuthAck():
             election.receive_vote(context, sender, header)
         case Update() as update if update.node == context.myself.id:
             old_files.receive_own_update(context, update)
         case Update() as update:
-            ownership.receive_update(context, update)
+            ownership.receive_update(context, sender, update)
         case ManualFailoverStart(header) if header.message_flags & MessageFlag.FORCE_ACK:
             manual_failover.take_over_if_safe(context, force=False)
         case ManualFailoverStart():
@@ -142,6 +147,8 @@ def _on_module(context: MachineContext, sender: Node, message: Module, link: Lin
             compaction.receive(sender, message)
         case health.MODULE_ID if message.kind == MessageKind.SNAPSHOT:
             snapshot_offsets.receive(context, message.payload)
+        case health.MODULE_ID if message.kind == MessageKind.MAY_HAVE_WON:
+            open_elections.receive_record(context, sender, message.payload)
         case health.MODULE_ID:
             _on_health_message(context, sender, message, link)
         case layout_status.MODULE_ID:
@@ -181,6 +188,7 @@ def _on_ping(
     if message.kind is not MessageType.PONG:
         drained_shards.send_ahead(context, sender, link)
         snapshot_offsets.send_ahead(context, sender, link)
+        absent_owners.send_before_pong(context, sender, link)
         context.send(link, gossip.build_ping(context, sender, MessageType.PONG))
     elif link.is_outbound and link.node is not None:
         link.pongs += 1
@@ -208,6 +216,7 @@ def _on_ping(
     cluster_state.record_ping(sender, message, link)
     ownership.receive_role(context, sender, header, message.extensions.shard_id)
     ownership.receive_claim(context, sender, header, link)
+    open_elections.receive_ping(context, sender, header, link)
     epochs.resolve_collision(context, sender, header.config_epoch)
     failure_detection.receive_reports(context, sender, message.gossip)
     gossip.receive(context, sender, message)
@@ -273,8 +282,8 @@ def _record_sender(
 ) -> None:
     """Record what every header shows: that the sender is alive, its epochs, offset and capabilities.
 
-    A busy node's heartbeat is an UPDATE with the header of its last tick. That must not lower an offset
-    which the node has announced since, because elections rank the replicas by it.
+    A busy node's heartbeat is an UPDATE about itself, with the header of its last tick. That must not lower
+    an offset which the node has announced since, because elections rank the replicas by it.
     """
     sender.data_received_ms = context.now_ms
     if header.cluster_ok or may_be_cached or not context.view.state_ok:

@@ -11,7 +11,6 @@ from shoal.cluster.machine_context import MachineContext
 from shoal.cluster.membership import pings
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.health import Health
-from shoal.cluster.state.node import Node
 
 ANSWER_MS = 100
 """A ping that has waited longer ends quiescence."""
@@ -26,10 +25,7 @@ def is_quiescent(context: MachineContext) -> bool:
         return False
     if context.discovery.connections or join.needs_seeds(context) or controller.has_work(context):
         return False
-    for node in view.nodes.values():
-        if node.orphaned_since_ms or not (node.is_myself or _is_responsive(node, context.now_ms)):
-            return False
-    return True
+    return not context.myself.orphaned_since_ms and _are_peers_well(context)
 
 
 def has_own_work(context: MachineContext) -> bool:
@@ -52,10 +48,16 @@ def has_own_work(context: MachineContext) -> bool:
     return bool(durable.waiting_since_ms) or durable.is_recovering or not durable.has_directive
 
 
-def _is_responsive(node: Node, now_ms: int) -> bool:
-    """Whether a peer is connected, answers pings promptly and is not out of sync."""
-    is_overdue = node.ping_sent_ms and now_ms - node.ping_sent_ms >= ANSWER_MS
-    return node.connected and not (is_overdue or node.handshake or node.pfail or node.fail or node.missed_ms)
+def _are_peers_well(context: Context) -> bool:
+    """Whether every peer is connected, answers pings promptly, and is neither out of sync nor orphaned."""
+    for node in context.view.others():
+        if node.link is None or not node.link.connected:
+            return False
+        if node.ping_sent_ms and context.now_ms - node.ping_sent_ms >= ANSWER_MS:
+            return False
+        if node.handshake or node.pfail or node.fail or node.missed_ms or node.orphaned_since_ms:
+            return False
+    return True
 
 
 def max_tick_interval_ms(context: Context) -> int:

@@ -17,6 +17,7 @@ IF_GONE = (
 """The advice for a layout that waits for lost nodes."""
 MAX_BUSY_SECONDS = 30.0
 DEFAULT_VALIDITY_FACTOR = 10
+MINIMUM_VOTE_WAIT_MS = 2000
 MAX_LAYOUT_NODES = 250
 """A bootstrap plan names all nodes, and must fit in a packet from an unknown peer."""
 
@@ -103,6 +104,11 @@ class ClusterSettings:
     bus_port: int = 0
     tls_cluster: bool = False
     tls_replication: bool = False
+
+    @property
+    def vote_wait_ms(self) -> int:
+        """How long a candidate waits for votes. Its attempts are twice this far apart."""
+        return max(2 * self.node_timeout_ms, MINIMUM_VOTE_WAIT_MS)
 
     @property
     def runs_layout_controller(self) -> bool:

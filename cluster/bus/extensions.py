@@ -36,6 +36,9 @@ PONG_TIMES = 0x5301
 CACHED_TEXTS = 4096
 """How many decoded ids and addresses are cached. The same few appear in every packet."""
 
+CACHED_ENCODINGS = 4
+"""A node sends nearly the same extensions in every packet."""
+
 MAX_CACHED_BYTES = 512
 MAX_NAME_BYTES = 255
 
@@ -60,6 +63,7 @@ def node_id(raw: bytes) -> str:
     return raw.decode("ascii")
 
 
+@lru_cache(maxsize=CACHED_ENCODINGS)
 def encode_extensions(extensions: Extensions) -> tuple[int, bytes]:
     """Return the number of extensions and their bytes, in the order in which Redis sends them."""
     parts: list[bytes] = []

@@ -102,6 +102,10 @@ class MessageFlag(_Flags):
     """Shoal's own, with CHECK_OFFSET: only the primary's final offset can vouch for the candidate."""
     VOTED_TO_REPLACE = 262144
     """Shoal's own, in pings to a RESUMED primary: our vote may still elect one of its replicas."""
+    REPEATED = 524288
+    """Shoal's own, in a FAIL: a candidate repeats this, and its flag may be of any age."""
+    CANCEL_ELECTION = 1048576
+    """Shoal's own, in pings to a candidate: drop the votes requested so far (see open_elections.py)."""
 
 
 class Header(NamedTuple):

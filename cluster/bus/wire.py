@@ -11,7 +11,7 @@ Source: Redis Cluster specification, and the packet layout shared by Redis 4.0-8
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from functools import lru_cache
 from struct import Struct
 from typing import Final
@@ -437,18 +437,34 @@ class PacketReader:
 
     def decode(self, data: bytes) -> Iterator[Message]:
         """`feed` and `decode`, without malformed packets. Leading light Pub/Sub packets are joined."""
-        if len(self._buffer) <= len(data):  # a long packet must not be copied at each read
-            data = bytes(self._buffer) + data
-            self._buffer.clear()
-            if (run := _light_publishes(data, self.max_packet_bytes)) is not None:
-                yield run[0]
-                data = data[run[1] :]
-        for packet in self.feed(data):
+        packets: Iterable[bytes] = (data,)
+        if self._buffer or not self._is_one_full_packet(data):
+            run, data = self._take_light_publishes(data)
+            if run is not None:
+                yield run
+            packets = self.feed(data)
+        for packet in packets:
             try:
                 message = decode(packet)
             except MalformedPacket:
                 continue
             yield message
+
+    def _is_one_full_packet(self, data: bytes) -> bool:
+        """Whether a read needs no splitting. On a link without Pub/Sub, that is nearly every one."""
+        if not HEADER_BYTES <= len(data) <= self.max_packet_bytes:
+            return False
+        signature, total, _version, _port, kind, _count = _LIGHT_HEADER.unpack_from(data)
+        return bool(signature == SIGNATURE and total == len(data) and not kind & LIGHT_TYPE_BIT)
+
+    def _take_light_publishes(self, data: bytes) -> tuple[Publish | None, bytes]:
+        """Return the light Pub/Sub packets at the start of the input, and the bytes to `feed`."""
+        if len(self._buffer) <= len(data):  # a long packet must not be copied at each read
+            data = bytes(self._buffer) + data
+            self._buffer.clear()
+            if (run := _light_publishes(data, self.max_packet_bytes)) is not None:
+                return run[0], data[run[1] :]
+        return None, data
 
     def _packet_length(self, position: int) -> int:
         """The length of the packet that starts here, or 0 while its header has not arrived."""

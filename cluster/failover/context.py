@@ -10,6 +10,8 @@ from random import Random
 
 from shoal.cluster.settings import ClusterSettings, Dataset
 from shoal.cluster.slot_owners.context import SlotContext
+from shoal.cluster.state.context import Election, MissedImport
+from shoal.cluster.state.node import Node
 from shoal.cluster.state.view import ClusterView
 from shoal.support.lazy_dataclasses import dataclass
 
@@ -44,6 +46,21 @@ class Resignation:
     """The last reason for staying that is in the log."""
 
 
+@dataclass(frozen=True, slots=True)
+class ReplicaState:
+    """The fields of the context and the view that a promotion resets, with their former values."""
+
+    primary: Node
+    election: Election
+    missed_import: MissedImport
+    primary_link_up: bool
+    primary_last_seen_ms: int | None
+    awaits_copy: bool
+    has_unconfirmed_primary: bool
+    may_have_diverged: bool
+    resumed_offset: int
+
+
 class FailoverContext(SlotContext):
     """The context, extended with this package's state."""
 
@@ -55,6 +72,10 @@ class FailoverContext(SlotContext):
         self.failed_before_start: frozenset[str] = frozenset()
         """The replicas that nodes.conf listed as failed at that time."""
         self.resignation: Resignation | None = None
+        self.before_win: ReplicaState | None = None
+        """What to restore if our last win cannot be saved (see unsaved_win.py)."""
+        self.abstains_until_ms = 0
+        """Until then this node takes no part in elections, because it is about to stop."""
         self.why_not_serving = ""
         """The fault that would stop writes while this node is a primary, from the last `HealthChanged`."""
         self.has_no_linked_replica = False

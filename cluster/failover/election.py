@@ -10,7 +10,7 @@ from math import inf
 from shoal.cluster.bus.messages import Fail, FailoverAuthRequest, Header, MessageFlag, MessageType
 from shoal.cluster.durable import isolated_primary, missing_directive, terms
 from shoal.cluster.effects import Level
-from shoal.cluster.failover import successors, voting
+from shoal.cluster.failover import successors, unsaved_win, voting
 from shoal.cluster.failover.context import FailoverContext
 from shoal.cluster.health import clean_stops, copy_status, data_age, replica_progress
 from shoal.cluster.health.copy_status import Takeover
@@ -65,7 +65,7 @@ def advance(context: FailoverContext) -> None:
             _log_obstacle(context, "waiting the delay before a new failover can start")
         elif terms.may_take_over(context):
             _request_votes(context, primary, is_manual or is_primary_stale)
-    elif context.now_ms >= election.requested_ms + voting.vote_wait_ms(context):
+    elif context.now_ms >= election.requested_ms + context.settings.vote_wait_ms:
         _log_obstacle(context, "the failover attempt expired")
         votes = f"{len(election.votes[election.epoch])} of {context.view.quorum} required votes"
         context.record_own(Kind.NO_ELECTION, f"timed out in epoch {election.epoch} with {votes}")
@@ -123,12 +123,25 @@ def _abandon_attempt(context: Context) -> None:
         context.election = Election()
 
 
-def _reason_not_to_run(context: Context, is_manual: bool) -> str | None:
+def give_up(context: Context) -> None:
+    """Drop our votes, because our primary is back from a clean stop.
+
+    A manual failover ends too, because its pause has ended with the restart. FORCE needs no pause.
+    """
+    is_forced = context.manual.can_start and context.manual.primary_offset is None
+    if not is_forced:
+        context.end_manual_failover()
+        context.election = Election()
+
+
+def _reason_not_to_run(context: FailoverContext, is_manual: bool) -> str | None:
     """Explain why this replica must not run for election now, or return None.
 
     When a durable cluster starts node by node, a replica may have to replace its primary before the voters
     are up. A request that they miss would be repeated only after four node timeouts.
     """
+    if context.now_ms < context.abstains_until_ms:
+        return "this replica is shutting down"
     if is_manual and not context.lacks_durable_directive:
         return _reason_bound(context)
     if reason := _reason_ineligible(context):
@@ -154,6 +167,8 @@ def _reason_ineligible(context: Context) -> str | None:
         return "this replica is configured not to fail over"
     if reason := _reason_bound(context):
         return reason
+    if voting.has_possible_winner_as_sibling(context.myself):
+        return voting.SIBLING_MAY_HAVE_WON
     if not copy_status.may_lead(context, _kind_of_election(context)):
         return copy_status.of(context).value
     return None
@@ -211,7 +226,9 @@ def retry_at_ms(context: Context) -> float:
     election = context.election
     if not election.started_ms:
         return 0
-    return election.requested_ms + RETRY_FACTOR * voting.vote_wait_ms(context) if election.requested else inf
+    if not election.requested:
+        return inf
+    return election.requested_ms + RETRY_FACTOR * context.settings.vote_wait_ms
 
 
 def deadline_ms(context: Context) -> float:
@@ -285,7 +302,7 @@ def _shard_delay_ms(context: Context) -> int:
     if not (rank := _shard_rank(context)):
         return 0
     election = context.election
-    yielded_ms = min(max(election.rival_ms - election.started_ms, 0), voting.vote_wait_ms(context))
+    yielded_ms = min(max(election.rival_ms - election.started_ms, 0), context.settings.vote_wait_ms)
     running_election_ms = max(SHARD_RANK_DELAY_MS, SHARD_RANK_DELAY_MS_PER_NODE * len(context.view.nodes))
     return yielded_ms + running_election_ms + (rank - 1) * SHARD_RANK_DELAY_MS
 
@@ -318,7 +335,7 @@ def _request_votes(context: Context, primary: Node, is_forced: bool) -> None:
     """Request votes from all nodes in a new epoch, which is saved before it is announced.
 
     A voter must itself have marked the primary FAIL. That message may still be in transit on another link, so
-    we send it again just before the request.
+    we send it again just before the request. A voter that reaches the primary ignores the repetition.
 
     Running in an epoch counts as voting in it. Otherwise the winner, now a primary, could help a second
     replica win the same epoch: in a manual failover the old primary votes too, so there are enough votes for
@@ -344,7 +361,7 @@ def _request_votes(context: Context, primary: Node, is_forced: bool) -> None:
     reconfiguration.introduce_candidate(context)
     was_chosen_by_primary = is_forced and primary.has_declared_own_failure
     if primary.fail and not was_chosen_by_primary:  # a FAIL would make the other replicas run too
-        context.broadcast(Fail(context.header(), primary.id))
+        context.broadcast(Fail(context.header(MessageFlag.REPEATED), primary.id))
     flags = MessageFlag.FORCE_ACK if is_forced else checks
     if not election.needs_check:
         flags |= MessageFlag.RECENT  # we vouch for the age of our data ourselves
@@ -374,8 +391,10 @@ def _win(context: FailoverContext, primary: Node, epoch: int) -> None:
     context.log(Level.NOTICE, "Failover election won: I'm the new master.")
     context.log(Level.NOTICE, f"configEpoch set to {epoch} after successful failover")
     context.record_own(Kind.ELECTION, f"won the election in epoch {epoch}")
+    unsaved_win.prepare(context)
     epochs.set_own(context, epoch)
-    replace_primary(context, primary, has_final_offset=context.election.needs_final_offset)
+    has_final_offset = context.election.needs_final_offset
+    replace_primary(context, primary, has_final_offset=has_final_offset, may_undo=not context.is_durable)
 
 
 def take_over(context: FailoverContext, primary: Node) -> None:
@@ -392,7 +411,9 @@ def _has_final_offset(context: Context, primary: Node) -> bool:
     return primary.final_offset == context.reported_offset
 
 
-def replace_primary(context: FailoverContext, primary: Node, *, has_final_offset: bool = False) -> None:
+def replace_primary(
+    context: FailoverContext, primary: Node, *, has_final_offset: bool = False, may_undo: bool = False
+) -> None:
     """Take over the primary's slots and announce it. The caller must have set a winning config epoch.
 
     The `Promotion` lets us later take the slots that the old primary has imported without our knowledge. It
@@ -409,7 +430,8 @@ def replace_primary(context: FailoverContext, primary: Node, *, has_final_offset
     context.promotion = Promotion(context.myself.config_epoch, primary, outsiders)
     slots = primary.slot_bits
     replica_progress.note_predecessor(context, primary)
-    own_role.become_primary(context, has_all_writes=has_final_offset or _has_final_offset(context, primary))
+    has_all_writes = has_final_offset or _has_final_offset(context, primary)
+    own_role.become_primary(context, has_all_writes=has_all_writes, may_undo=may_undo)
     context.view.assign(slots, context.myself)
     open_slots.drop_stale_marks(context)
     pings.broadcast_pong(context)

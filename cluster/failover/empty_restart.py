@@ -37,7 +37,6 @@ from __future__ import annotations
 
 from shoal.cluster.bus.messages import Fail
 from shoal.cluster.effects import Level
-from shoal.cluster.failover import voting
 from shoal.cluster.failover.context import FailoverContext, FeignedFailure
 from shoal.cluster.health import cluster_state, reports
 from shoal.cluster.membership import links
@@ -206,7 +205,7 @@ def _continue_feigning(context: FailoverContext) -> None:
 
 def _grace_ms(context: Context) -> int:
     """Return how long to wait for a replica with data."""
-    return GRACE_TIMEOUTS * context.settings.node_timeout_ms + voting.vote_wait_ms(context)
+    return GRACE_TIMEOUTS * context.settings.node_timeout_ms + context.settings.vote_wait_ms
 
 
 def _replicas_with_data(context: FailoverContext) -> list[Node]:

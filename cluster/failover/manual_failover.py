@@ -19,7 +19,6 @@ from shoal.cluster.state.health import Health, MessageKind
 from shoal.cluster.state.history import Kind
 from shoal.cluster.state.node import Node
 
-PAUSE_FACTOR = 2
 _FAULTS = {Health.STUCK: "is stuck in a script", Health.CUT_OFF: "is cut off on the client ports"}
 
 
@@ -120,7 +119,7 @@ def receive_start(context: Context, sender: Node) -> None:
 
 
 def _request_pause(context: Context) -> None:
-    margin_ms = (PAUSE_FACTOR - 1) * context.settings.manual_failover_timeout_ms
+    margin_ms = max(context.settings.manual_failover_timeout_ms, context.settings.node_timeout_ms)
     context.emit(PauseWrites(context.manual.until_ms + margin_ms))
 
 
@@ -142,7 +141,7 @@ def announce(context: Context) -> None:
 
     There is none while a MIGRATE is half done on either side, so we ask the server again.
     """
-    if context.manual.replica is None:
+    if context.manual.replica is None or context.manual.is_overdue:
         return
     if context.manual.offset_is_final:
         pings.send_ping(context, context.manual.replica)
@@ -181,8 +180,36 @@ def _start(context: Context) -> None:
 
 
 def expire(context: Context) -> None:
-    """Abort a manual failover that has passed its deadline."""
-    if context.manual.active and context.now_ms >= context.manual.until_ms:
-        context.log(Level.WARNING, "Manual failover timed out.")
-        context.record_own(Kind.NO_ELECTION, "timed out in a manual failover")
-        context.end_manual_failover()
+    """Abort a manual failover that has passed its deadline.
+
+    How it arises: the replica wins in time, but it stalls, or its announcement is late.
+    Why it matters: a primary that resumed at the deadline would accept writes, and then discard them.
+    The rule: it first pings the replica, whose own deadline has passed too. The reply shows who has won.
+    It asks the other replicas as well, because this request may have replaced an earlier one. Durable mode
+    needs no such check, because the old primary could confirm no write.
+    Why it ends: the primary waits for one node timeout at most, and not for a replica that has exited.
+    """
+    manual = context.manual
+    if not manual.active or (context.now_ms < manual.until_ms and not manual.is_overdue):
+        return
+    if manual.replica is not None and not context.is_durable:
+        replicas = context.myself.replicas
+        if not manual.is_overdue:
+            manual.is_overdue = True
+            manual.until_ms += context.settings.node_timeout_ms
+            for replica in replicas:
+                pings.send_ping(context, replica)
+        if context.now_ms < manual.until_ms and any(_owes_reply(context, replica) for replica in replicas):
+            return
+    context.log(Level.WARNING, "Manual failover timed out.")
+    context.record_own(Kind.NO_ELECTION, "timed out in a manual failover")
+    context.end_manual_failover()
+
+
+def _owes_reply(context: Context, node: Node) -> bool:
+    """Whether a node has yet to answer one of our pings, or has exited with packets still on their way."""
+    if node.is_failing:
+        return False
+    if node.refused_ms:
+        return context.view.has_live_link(node)
+    return node.link is None or not 0 < node.link.pings <= node.link.pongs

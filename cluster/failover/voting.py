@@ -12,15 +12,12 @@ from shoal.cluster.slot_sets import bitmap_to_bits
 from shoal.cluster.state.context import Context, Election, name_of
 from shoal.cluster.state.history import OUTDATED, Kind, Note, Tag
 from shoal.cluster.state.node import Link, Node
-from shoal.cluster.state.view import ClusterView
-from shoal.cluster.voters import reconfiguration
+from shoal.cluster.voters import absent_owners, reconfiguration
 
-MINIMUM_VOTE_WAIT_MS = 2000
 REVOTE_FACTOR = 2
 QUIET_FACTOR = 2
 """A running node pings one that does not answer about once in each node timeout."""
-RESULT_WAIT_MS = 2000
-"""A winner saves nodes.conf and announces itself at once. A loser says nothing."""
+SIBLING_MAY_HAVE_WON = "another replica may have won an election, and has not answered since"
 _OLD_DATA = (OUTDATED, clean_stops.BEHIND, clean_stops.LEFT_EARLY, clean_stops.MISSED)
 
 
@@ -39,6 +36,8 @@ def grant_or_deny_vote(context: Context, sender: Node, header: Header, arrived_o
       too long (see data_age.py). The candidate says which of these checks its election needs;
     - it has not voted for another replica of that primary within two node timeouts, which lets a winner
       announce itself. A vote that is older than the primary's config epoch does not count;
+    - no such replica may have won while this voter was down (see open_elections.py), unless an operator
+      forces the failover of a failed primary;
     - no slot that the candidate claims has an owner with a greater config epoch.
     The vote is saved before it is sent, so a voter that restarts cannot vote twice. A replica that
     votes for a sibling drops its own attempt. Otherwise both could win, in successive epochs.
@@ -64,11 +63,12 @@ def grant_or_deny_vote(context: Context, sender: Node, header: Header, arrived_o
         sender.primary.voted_about_ms = context.now_ms
         sender.primary.voted_for = sender.id
         sender.primary.voted_in_epoch = view.current_epoch
-        sender.primary.vote_expires_ms = context.now_ms + vote_wait_ms(context)
+        sender.primary.vote_expires_ms = context.now_ms + context.settings.vote_wait_ms
     if sender.primary is me.primary:
         context.election = Election()
     context.persist(fsync=True)
     link = sender.link if sender.connected and not view.feigns_failure else arrived_on
+    absent_owners.send_before_vote(context, sender, link)
     context.send(link, FailoverAuthAck(context.header()), even_if_feigning=True)
     context.log(Level.NOTICE, f"Failover auth granted to {name_of(sender)} for epoch {view.current_epoch}")
     context.record(Note(Kind.VOTE, sender.id, f"{me.id} voted for {candidacy}"))
@@ -105,12 +105,16 @@ def _reason_to_deny(context: Context, sender: Node, header: Header) -> str | Non
         return "it is a master node"
     if primary is None:
         return "I don't know its master"
-    if not _has_failed(context, primary) and not header.message_flags & MessageFlag.FORCE_ACK:
+    has_failed = _has_failed(context, primary)
+    is_manual = MessageFlag.FORCE_ACK in header.message_flags
+    if not (has_failed or is_manual):
         return "its master is up"
     if reason := _reason_data_is_old(sender, primary, header):
         return reason
     if wait := bound_to_sibling_ms(context, sender):
         return f"can't vote about this master before {wait} milliseconds"
+    if has_possible_winner_as_sibling(sender) and not (has_failed and is_manual):
+        return SIBLING_MAY_HAVE_WON
     claimed = bitmap_to_bits(header.slots)
     for owner in view.nodes.values():
         if _defended_slots(context, owner) & claimed and owner.config_epoch > header.config_epoch:
@@ -127,11 +131,6 @@ def _reason_data_is_old(candidate: Node, primary: Node, header: Header) -> str |
     )
 
 
-def vote_wait_ms(context: Context) -> int:
-    """How long a candidate waits for votes. Its attempts are twice this far apart."""
-    return max(2 * context.settings.node_timeout_ms, MINIMUM_VOTE_WAIT_MS)
-
-
 def bound_to_sibling_ms(context: Context, candidate: Node) -> int:
     """How much longer our vote for another replica of its primary keeps us from voting for `candidate`."""
     primary = candidate.primary
@@ -144,12 +143,10 @@ def bound_to_sibling_ms(context: Context, candidate: Node) -> int:
     return max(primary.voted_about_ms + REVOTE_FACTOR * context.settings.node_timeout_ms - context.now_ms, 0)
 
 
-def awaits_result(view: ClusterView, now_ms: int) -> bool:
-    """Whether we have just voted to replace a primary that still has its slots in our view."""
-    return any(
-        node.owns_slots and node.voted_for and now_ms < node.voted_about_ms + RESULT_WAIT_MS
-        for node in view.nodes.values()
-    )
+def has_possible_winner_as_sibling(replica: Node) -> bool:
+    """Whether another replica of its primary may have won an election while we were down."""
+    siblings = replica.primary.replicas if replica.primary is not None else []
+    return any(node.may_have_won for node in siblings if node is not replica)
 
 
 def _has_failed(context: Context, primary: Node) -> bool:

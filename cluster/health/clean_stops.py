@@ -138,13 +138,17 @@ def leave_unconfirmed_primary(context: Context) -> None:
 
 
 def _doubt_unheard_primaries(context: Context) -> None:
-    """On a new voter: assume that each primary which it has not heard has run again without its replicas."""
+    """On a new voter: assume that each primary which it has not heard has run again without its replicas.
+
+    Nor can it rule out that one of those has requested votes before it started (see open_elections.py).
+    """
     for primary in context.view.others():
         if primary.owns_slots and not primary.data_received_ms:
             primary.final_offset = None
             for replica in primary.replicas:
                 if not replica.is_myself:
                     replica.missed_offset = UNKNOWN_OFFSET
+                    replica.requested_votes_ms = context.now_ms
             context.persist(fsync=True)
 
 
@@ -186,7 +190,6 @@ def receive_header(context: Context, sender: Node, header: Header, link: Link) -
 
     A packet on an older link may be from before the stop.
     """
-    sender.has_resumed = MessageFlag.RESUMED in header.message_flags
     if sender is context.myself.primary and header.cluster_ok and header.replica_of is None:
         _set_unconfirmed_primary(context, is_unconfirmed=False)
     if MessageFlag.STOPPED in header.message_flags:
@@ -234,7 +237,7 @@ def _absent_replicas(context: Context, *, at_stop: bool = False) -> list[tuple[N
     closed link counts too, since we will not see what becomes of it.
     """
     view = context.view
-    replicas = (node for node in view.others() if node.primary is not None)
+    replicas = [node for node in view.others() if node.primary is not None]
     absent = [node for node in replicas if _is_absent(node) or (at_stop and not view.has_live_link(node))]
     if not absent:
         return []

@@ -9,6 +9,7 @@ from shoal.cluster.slot_sets import ALL_SLOTS
 from shoal.cluster.state import changes
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.node import Link, Node
+from shoal.cluster.state.stop_records import Restart
 from shoal.cluster.state.view import ClusterView
 
 START_DELAY_MS = 2000
@@ -153,7 +154,7 @@ def _may_seem_exited(context: Context) -> bool:
 def _has_lost_majority(context: Context) -> bool:
     """Whether this primary is about to serve, but the news of the last moments has changed the voters."""
     is_starting = not context.view.state_ok and context.now_ms < context.not_writable_until_ms
-    return is_starting and context.myself.owns_slots and not _is_confirmed(context.view)
+    return is_starting and context.myself.owns_slots and not _is_confirmed(context)
 
 
 def _wait_for_majority(context: Context) -> None:
@@ -169,48 +170,62 @@ def _wait_for_majority(context: Context) -> None:
     while its vote may still elect a replica, because a slow winner announces itself late.
     Why it ends: a member connects to us as soon as it can, and corrects our idea of the voters too.
     """
-    context.awaits_majority = context.myself.owns_slots and not _is_confirmed(context.view)
+    context.awaits_majority = context.myself.owns_slots and not _is_confirmed(context)
     context.not_writable_until_ms = max(context.not_writable_until_ms, context.now_ms + MINIMUM_REJOIN_MS)
 
 
-def _is_confirmed(view: ClusterView) -> bool:
+def _is_confirmed(context: Context) -> bool:
     """Whether a majority of the voters checks our claim, or else every node does.
 
-    A primary that claims no slot any more has stopped voting, so it may have missed an election.
+    A primary that claims no slot any more has stopped voting, so it may have missed an election. If every
+    node has answered, so has the candidate, and the votes for it no longer matter.
     """
+    view = context.view
+    if any(replica.may_have_won for replica in view.myself.replicas):
+        return False
+    if context.startup.restart is Restart.CLEAN and any(map(_may_be_slow, view.myself.replicas)):
+        return False
 
     def is_member(node: Node) -> bool:
         if node.is_myself:
             return True
-        if node.link is None or not node.link.pongs or node.has_voted_to_replace_us:
+        if node.link is None or not node.link.pongs:
             return False
         links = node.link, view.links.get(node.inbound_link)
         return any(link is not None and link.peer_knows_us for link in links)
 
     def confirms(node: Node) -> bool:
         still_votes = not view.voters.is_primaries or bool(node.slot_bits & ~view.unclaimed_bits)
-        return still_votes and is_member(node)
+        return still_votes and is_member(node) and not node.has_voted_to_replace_us
 
     return view.is_majority_where(confirms) or all(map(is_member, view.nodes.values()))
+
+
+def _may_be_slow(replica: Node) -> bool:
+    """Whether our first link to a replica has brought neither a reply, nor an error, nor a timeout.
+
+    How it arises: a replica stalls during its election, and we return from a clean stop meanwhile.
+    Why it matters: the voters cannot rule out that it wins. They grant a manual failover although we are up,
+    and they forget their votes when they crash.
+    The rule: we wait for its reply. By then it has won, or given up (see election.py).
+    Why it ends: a stopped replica refuses the connection, and a silent one times out.
+    """
+    if replica.is_failing or replica.noaddr:
+        return False
+    link = replica.link
+    if link is None:
+        return not replica.dialed_ms
+    return not link.pongs and link.created_ms <= replica.ping_sent_ms
 
 
 def record_ping(sender: Node, message: Ping, link: Link) -> None:
     """Note whether a ping shows that its sender knows us, and so objects if our claim is outdated.
 
     No server connects to a stranger, and Shoal sends a stranger no extensions. A node that forgets us
-    closes its links with us.
+    closes its links with us. Only a packet on our own link tells of a vote, because a ping on the
+    sender's link may be older than its reply.
     """
     has_extensions = sender.runs_shoal and message.extensions.shard_id is not None
     link.peer_knows_us |= has_extensions or not link.is_outbound
-    sender.has_voted_to_replace_us = MessageFlag.VOTED_TO_REPLACE in message.header.message_flags
-
-
-def await_unknown_owner(context: Context) -> None:
-    """Keep waiting, because a peer says that a node which we have yet to meet owns our slots.
-
-    That node has joined while we were away, and may be down. Gossip will introduce it. Until then, the peers
-    repeat their objection with each ping.
-    """
-    if not context.view.state_ok:
-        until_ms = context.now_ms + max(context.settings.node_timeout_ms, START_DELAY_MS)
-        context.not_writable_until_ms = max(context.not_writable_until_ms, until_ms)
+    if link.is_outbound:
+        sender.has_voted_to_replace_us = MessageFlag.VOTED_TO_REPLACE in message.header.message_flags

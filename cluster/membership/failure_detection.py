@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from shoal.cluster.bus.messages import Fail, GossipEntry, NodeFlag
+from shoal.cluster.bus.messages import Fail, GossipEntry, Header, MessageFlag, NodeFlag
 from shoal.cluster.effects import Level
 from shoal.cluster.membership import pings
 from shoal.cluster.state import changes
@@ -185,18 +185,65 @@ def fail_if_quorum(context: Context, node: Node) -> None:
     context.broadcast(Fail(context.header(), node.id))
 
 
-def receive_fail(context: Context, sender: Node, node_id: str) -> None:
-    """Accept a FAIL message, unless it is about this node.
+def receive_fail(context: Context, sender: Node, header: Header, node_id: str) -> None:
+    """Accept a FAIL message, unless it is about this node or outdated.
 
     A primary sends FAIL about itself to be replaced, after a restart with no or old data.
     """
     node = context.view.nodes.get(node_id)
     sender.has_declared_own_failure |= node is sender
-    if node is None or node.is_myself or node.fail:
+    if node is None or node.is_myself or node.fail or _is_outdated(context, node, header):
         return
     context.log(Level.NOTICE, f"FAIL message received from {name_of(sender)} about {name_of(node)}")
     context.record(changes.failed(node.id))
     _mark_failed(context, node)
+
+
+def _is_outdated(context: Context, node: Node, header: Header) -> bool:
+    """Whether a FAIL message is about a failure from which `node` has recovered.
+
+    How it arises: the message was on its way while a primary returned. Or a candidate has missed that return,
+    and repeats its FAIL with each request for votes.
+    Why it matters: the flag lets us vote, and the winner would lack what the primary has written since.
+    The rule: we ignore any FAIL about a primary that has just returned from a clean stop, and a repeated one
+    about a primary that answers our pings.
+    Why it ends: a new failure needs a majority of voters that do not reach the primary. They accept both.
+    """
+    if _has_just_resumed(context, node):
+        return True
+    answers = node.link is not None and node.link.pongs > 0 and not node.pfail
+    return answers and MessageFlag.REPEATED in header.message_flags
+
+
+def receive_header(context: Context, sender: Node, header: Header) -> bool:
+    """Clear the failure flags of a primary that is back from a clean stop. Return whether that is news.
+
+    This cannot wait for a PONG. The primary takes our reply to its own ping as a promise that we will
+    neither vote to replace it, nor win with votes that we have asked for.
+    """
+    had_resumed = sender.has_resumed and sender.refused_ms <= sender.resumed_ms
+    sender.has_resumed = MessageFlag.RESUMED in header.message_flags
+    if not sender.has_resumed:
+        return False
+    if not had_resumed:
+        sender.resumed_ms = context.now_ms
+        sender.down_alone_since_ms = 0
+    if sender.is_failing and _has_just_resumed(context, sender):
+        if sender.fail:
+            _log_running_again(context, sender)
+        mark_recovered(context, sender)
+    return not had_resumed
+
+
+def _has_just_resumed(context: Context, node: Node) -> bool:
+    """Whether `node` is back from a clean stop, and has not timed out, exited or asked to be replaced."""
+    if not node.resumed_ms or context.now_ms >= node.resumed_ms + context.settings.node_timeout_ms:
+        return False
+    return context.view.has_live_link(node) and not node.has_declared_own_failure
+
+
+def _log_running_again(context: Context, node: Node) -> None:
+    context.log(Level.NOTICE, f"Clear FAIL state for node {name_of(node)}: master is running again.")
 
 
 def _mark_failed(context: Context, node: Node) -> None:
@@ -242,7 +289,7 @@ def _clear_failed(context: Context, node: Node) -> None:
         what = "replica" if node.is_replica else "master without slots"
         context.log(Level.NOTICE, f"Clear FAIL state for node {name_of(node)}: {what} is reachable again.")
     elif node.has_resumed or not node.failed_at_ms:
-        context.log(Level.NOTICE, f"Clear FAIL state for node {name_of(node)}: master is running again.")
+        _log_running_again(context, node)
     elif context.now_ms - node.failed_at_ms > undo_ms:
         context.log(
             Level.NOTICE,

@@ -70,13 +70,19 @@ def build_pongs(context: Context, *, lists_all_members: bool) -> Iterator[tuple[
 def _flags_for(context: Context, receiver: Node | None) -> MessageFlag:
     """Return the flags of a ping that depend on its receiver."""
     flags = _handoff_flags(context, receiver)
-    if receiver is not None and receiver.has_resumed and _has_open_vote(context, receiver):
+    if receiver is None:
+        return flags
+    if receiver.has_resumed and _has_open_vote(context, receiver):
         flags |= MessageFlag.VOTED_TO_REPLACE
+    if receiver.is_asked_to_cancel or receiver.may_have_won:
+        flags |= MessageFlag.CANCEL_ELECTION
     return flags
 
 
 def _has_open_vote(context: Context, primary: Node) -> bool:
     """Whether we have voted for a replica of this primary, and that election may still be won."""
+    if any(replica.may_have_won for replica in primary.replicas):
+        return True
     is_undecided = primary.owns_slots and primary.voted_in_epoch > primary.config_epoch
     return is_undecided and context.now_ms < primary.vote_expires_ms
 
@@ -240,28 +246,45 @@ def _add_node(context: Context, entry: GossipEntry, sender: Node) -> None:
 
     Only the member that it joined through announces it. If all did, each join would cost n² packets.
     """
-    if forgetting.is_forgotten(context, entry.node):
-        context.forgotten_sent_to.get(entry.node, set()).discard(sender.id)
+    node = add_by_id(context, entry.node, sender, is_replica=NodeFlag.REPLICA in entry.flags)
+    if node is None:
         return
-    node = Node(entry.node, created_ms=context.now_ms, ip=entry.ip, noaddr=not _has_address(entry))
-    node.is_replica = bool(entry.flags & NodeFlag.REPLICA)
-    node.is_primary = not node.is_replica
-    node.data_received_ms = context.now_ms
+    node.ip = entry.ip
+    node.noaddr = not _has_address(entry)
     links.learn_ports(context, node, entry.port, entry.bus_port, entry.secondary_port)
-    context.view.add(node)
-    data_age.doubt_unknown_node(context, node)
     if not node.noaddr:
         links.connect(context, node)
+
+
+def add_by_id(context: Context, node_id: str, sender: Node, *, is_replica: bool) -> Node | None:
+    """Add an unknown node that `sender` has named, without an address. Return None if it is forgotten.
+
+    It times out like any other node, unless gossip or its own ping brings an address.
+    """
+    if forgetting.is_forgotten(context, node_id):
+        context.forgotten_sent_to.get(node_id, set()).discard(sender.id)
+        return None
+    node = Node(node_id, created_ms=context.now_ms, noaddr=True)
+    node.is_replica = is_replica
+    node.is_primary = not is_replica
+    node.data_received_ms = context.now_ms
+    context.view.add(node)
+    data_age.doubt_unknown_node(context, node)
     context.changed()
     context.persist()
+    return node
 
 
 def _update_node(context: Context, node: Node, entry: GossipEntry) -> None:
     """Update a known node's last PONG or its address from gossip.
 
     A reported PONG saves us a ping, unless we have a pending ping or failure reports for the node. A reported
-    address is accepted only if the sender can reach the node and we cannot.
+    address is accepted only if it is the node's first, or if the sender can reach the node and we cannot.
     """
+    if _is_known_only_by_id(context, node) and _has_address(entry):
+        links.learn_ports(context, node, entry.port, entry.bus_port, entry.secondary_port)
+        links.set_address(context, node, entry.ip, entry.port, entry.bus_port)
+        return
     if entry.is_failing:
         return
     if node.is_failing:
@@ -269,6 +292,11 @@ def _update_node(context: Context, node: Node, entry: GossipEntry) -> None:
             links.set_address(context, node, entry.ip, entry.port, entry.bus_port)
         return
     pong_times.adopt(context, node, entry.pong_received * 1000 - context.view.unix_offset_ms)
+
+
+def _is_known_only_by_id(context: Context, node: Node) -> bool:
+    """Whether we have added this node since our start, and have never had an address to dial."""
+    return node.noaddr and not node.dialed_ms and node.created_ms > context.myself.created_ms
 
 
 def _receive_names(context: Context, sender: Node, message: Ping) -> None:

@@ -309,9 +309,9 @@ def set_address(
 def apply_announced_ip(context: Context) -> None:
     """Use `cluster-announce-ip` as far as possible. Without it, the next packet shows our address."""
     announced = context.settings.announce_ip
-    if announced != context.announced_ip:
-        context.announced_ip = announced
-        context.bus_ip = bus_address(announced)
+    if announced != context.own_address.announced_ip:
+        context.own_address.announced_ip = announced
+        context.own_address.bus_ip = bus_address(announced)
         context.myself.ip = announced if is_address(announced) else ""
 
 
@@ -352,7 +352,8 @@ def outside_ip(context: Context, ip: str) -> str:
     """
     settings = context.settings
     own = context.myself.ip
-    is_known = own and context.has_seen_own_ip and not (context.announced_ip or is_loopback(own))
+    address = context.own_address
+    is_known = own and address.was_seen and not (address.announced_ip or is_loopback(own))
     uses_names = settings.seeds or settings.resolve_hostnames
     return own if uses_names and is_known and is_loopback(ip) else ip
 
@@ -361,10 +362,11 @@ def learn_own_ip(context: Context, local_ip: str, *, is_meet: bool = False) -> N
     """Take our address from the local end of a link. It replaces a saved one, and a loopback address."""
     me = context.myself
     is_better = is_loopback(me.ip) and not is_loopback(local_ip)
-    if context.has_seen_own_ip and me.ip and not (is_meet or is_better):
+    address = context.own_address
+    if address.was_seen and me.ip and not (is_meet or is_better):
         return
-    context.has_seen_own_ip = True
-    announces_ip = context.announced_ip and is_address(context.announced_ip)
+    address.was_seen = True
+    announces_ip = address.announced_ip and is_address(address.announced_ip)
     if announces_ip or not local_ip or me.ip == local_ip:
         return
     me.ip = local_ip

@@ -155,7 +155,7 @@ def ping_quiet_nodes(context: Context, lookahead_ms: int) -> None:
     for node in context.view.others():
         if node.ping_sent_ms:
             _repeat_lost_ping(context, node)
-        elif node.connected and context.now_ms - node.pong_received_ms > interval:
+        elif context.now_ms - node.pong_received_ms > interval and node.connected:
             send_ping(context, node)
 
 

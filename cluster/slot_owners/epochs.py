@@ -27,10 +27,12 @@ def observe_header(context: Context, sender: Node, header: Header) -> None:
     """Record the epochs in a known node's header.
 
     A replica sends its primary's config epoch. If our view still has the sender as a primary, we must not
-    record that epoch as its own, or it would defend the slots that it has just lost.
+    record that epoch as its own, or it would defend the slots that it has just lost. Nor do we record a
+    promoted replica's epoch before its new role. We would then take each UPDATE about it for old news.
     """
     observe(context, max(header.current_epoch, header.config_epoch))
-    if header.replica_of is not None and sender.is_primary:
+    has_changed_role = sender.is_replica if header.replica_of is None else sender.is_primary
+    if has_changed_role:
         return
     if header.config_epoch > sender.config_epoch:
         sender.config_epoch = header.config_epoch

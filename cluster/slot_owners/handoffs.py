@@ -324,8 +324,8 @@ def awaited_replicas(context: Context, shard: Shard) -> list[Node]:
     """
     view = context.view
     replicas = shard.working_replicas
-    primary = shard.primary
-    if not view.is_self_managing or primary is None:
+    primary = shard.primary if view.is_self_managing else None
+    if primary is None:
         return replicas
     stalled = context.progress.stalled if primary.is_myself else view.stalled_nodes_of(primary)
     return [node for node in replicas if node.id not in stalled] or replicas

@@ -55,7 +55,7 @@ def become_replica(context: SlotContext, primary: Node) -> None:
     context.end_manual_failover()
 
 
-def become_primary(context: Context, *, has_all_writes: bool = False) -> None:
+def become_primary(context: Context, *, has_all_writes: bool = False, may_undo: bool = False) -> None:
     """Stop replicating. The caller assigns the slots and the epoch."""
     assert context.myself.is_replica, "only a replica is promoted"
     context.view.make_primary(context.myself)
@@ -67,7 +67,7 @@ def become_primary(context: Context, *, has_all_writes: bool = False) -> None:
     context.primary_last_seen_ms = None
     context.missed_import.may_lack_keys = False
     context.missed_import.catch_up_offset = None
-    context.emit(BecomePrimary(has_all_writes))
+    context.emit(BecomePrimary(has_all_writes, may_undo))
     context.changed(announce=True)
     context.persist(fsync=True)
     context.end_manual_failover()

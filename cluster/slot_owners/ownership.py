@@ -11,7 +11,7 @@ from collections.abc import Iterable
 from shoal.cluster.bus.messages import Header, Update
 from shoal.cluster.effects import Level
 from shoal.cluster.health import cluster_state, data_age
-from shoal.cluster.membership import failure_detection, pings
+from shoal.cluster.membership import failure_detection, gossip, pings
 from shoal.cluster.slot_owners import drained_shards, epochs, handoffs, open_slots, own_role
 from shoal.cluster.slot_owners.context import SlotContext
 from shoal.cluster.slot_sets import ALL_SLOTS, bitmap_to_bits, slots_of
@@ -22,7 +22,10 @@ from shoal.cluster.state.shards import own_shard
 
 
 def receive_claim(context: SlotContext, sender: Node, header: Header, link: Link) -> None:
-    """Apply the claim in a packet, and send an UPDATE if the claim is outdated."""
+    """Apply the claim in a packet, and send an UPDATE if the claim is outdated.
+
+    The UPDATE follows our PONG on the same link. A restarted primary takes a PONG alone for consent.
+    """
     claimant = sender.shard_primary
     if context.view.handoffs:
         handoffs.receive_header(context, sender, header, link)
@@ -33,9 +36,32 @@ def receive_claim(context: SlotContext, sender: Node, header: Header, link: Link
     claimed = bitmap_to_bits(header.slots)
     if sender.is_primary:
         _record_dropped_claims(context, sender, header.config_epoch, claimed, link)
-        _resolve_claim(context, sender, header.config_epoch, claimed)
-    reply_link = sender.link if sender.connected else link
-    send_update(context, reply_link, header, claimed & ~sender.shard_primary.slot_bits)
+        doubtful = _doubtful_slots(context, sender, header.config_epoch, link)
+        _resolve_claim(context, sender, header.config_epoch, claimed & ~doubtful)
+    send_update(context, link, header, claimed & ~sender.shard_primary.slot_bits)
+
+
+def _doubtful_slots(context: Context, sender: Node, config_epoch: int, link: Link) -> int:
+    """Return the unclaimed slots that this packet must not win, if we have replaced its sender.
+
+    How it arises: a slot leaves our shard, and moves on to a third. We hear the second owner drop it, and
+    then get a late packet in which our old primary still claims it.
+    Why it matters: `inherit_slots` would make that claim ours, and our epoch beats the real owner's.
+    The rule: unless its epoch wins, such a claim counts only in the reply to a ping sent after the drop.
+    Why it ends: if the old primary has really imported the slot, its next reply claims it too.
+    """
+    view = context.view
+    me = context.myself
+    if not (view.unclaimed_bits and me.is_primary):
+        return 0
+    if not sender.is_in_shard_of(me) or config_epoch >= me.config_epoch:
+        return 0
+    doubtful = 0
+    for owner in view.others():
+        is_later = link.answers_ping_after(owner.dropped_claim_ms)
+        if owner is not sender and owner.config_epoch >= config_epoch and not is_later:
+            doubtful |= owner.slot_bits & view.unclaimed_bits
+    return doubtful
 
 
 def inherit_slots(context: SlotContext, sender: Node) -> None:
@@ -94,11 +120,10 @@ def may_be_stale(context: Context, owner: Node, link: Link) -> bool:
     is_newer_inbound_link = link.id < owner.claimed_on < 0  # their IDs count down
     if not owner.claimed_ms or link.id == owner.claimed_on or is_newer_inbound_link:
         return False
-    answers_later_ping = link.is_outbound and link.pinged_ms > owner.claimed_ms and link.pongs >= link.pings
-    if answers_later_ping:
+    if link.answers_ping_after(owner.claimed_ms):
         return False
     # With two pings under way, a new ping for each reply would leave every reply in doubt.
-    if not owner.ping_sent_ms and owner.link is not None and owner.link.pongs >= owner.link.pings:
+    if not owner.ping_sent_ms and owner.link is not None and owner.link.has_all_replies:
         pings.send_ping(context, owner)
     return True
 
@@ -260,15 +285,29 @@ def send_update(context: Context, link: Link | None, header: Header, outdated: i
             context.send(link, Update(context.header(), owner.config_epoch, owner.id, owner.bitmap))
 
 
-def receive_update(context: SlotContext, message: Update) -> None:
-    """Handle an UPDATE: a third node reports an owner's newer claim."""
+def receive_update(context: SlotContext, sender: Node, message: Update) -> None:
+    """Handle an UPDATE: a third node reports an owner's newer claim.
+
+    How it arises: we have never met that owner, because one of us joined while the other was down. Gossip
+    introduces it only later, and never if another node has taken its address.
+    Why it matters: without its claim, we would confirm the primary that it has replaced, or serve as that
+    primary. The owner's return discards those writes.
+    The rule: a claim introduces its owner, unless it is outdated or the owner was forgotten.
+    """
     node = context.view.nodes.get(message.node)
-    me = context.myself
-    if node is None:
-        if message.config_epoch > me.config_epoch and me.slot_bits & bitmap_to_bits(message.slots):
-            cluster_state.await_unknown_owner(context)
-    elif not handoffs.has_missed_import(context.view, node, message.slots):
+    if node is None and not _is_outdated(context, message):
+        node = gossip.add_by_id(context, message.node, sender, is_replica=False)
+    if node is not None and not handoffs.has_missed_import(context.view, node, message.slots):
         _accept_indirect_claim(context, node, message.config_epoch, message.slots)
+
+
+def _is_outdated(context: Context, message: Update) -> bool:
+    """Whether each slot in an UPDATE has an owner whose config epoch is at least as great."""
+    slots = bitmap_to_bits(message.slots)
+    for owner in context.view.nodes.values():
+        if owner.config_epoch >= message.config_epoch:
+            slots &= ~owner.slot_bits
+    return not slots
 
 
 def _accept_indirect_claim(context: SlotContext, node: Node, config_epoch: int, slots: bytes) -> None:
@@ -322,9 +361,9 @@ def receive_role(context: SlotContext, sender: Node, header: Header, shard_id: s
     """
     if header.replica_of is None:
         if not sender.is_primary:
-            _record_promotion(context, sender, header.config_epoch, header.slots, shard_id)
             # As a replica it announced its primary's epoch. After a reset, its own may be lower.
             sender.config_epoch = header.config_epoch
+            _record_promotion(context, sender, header.config_epoch, header.slots, shard_id)
             context.changed()
             context.persist()
         return

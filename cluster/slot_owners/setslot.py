@@ -50,10 +50,10 @@ def must_wait(context: Context, request: SetSlot, now_ms: int) -> bool:
     Once the majority has timed out, the request runs, so that an operator can repair what is left.
     """
     return (
-        cluster_state.may_be_replaced(context, now_ms)
+        request.slot in context.view.importing
+        and cluster_state.may_be_replaced(context, now_ms)
         and not context.minority_seen_ms
         and request == SetSlotNode(request.slot, context.myself.id)
-        and request.slot in context.view.importing
     )
 
 

@@ -114,6 +114,8 @@ class ManualFailover:
     """On the primary: the replica for which writes are paused. None on the replica."""
     offset_is_final: bool = False
     """On the primary: whether the pause has taken effect."""
+    is_overdue: bool = False
+    """On the primary: whether the first deadline has passed, and it waits to hear if the replica has won."""
     primary_offset: int | None = None
     """On the replica: the offset at which its primary has paused."""
     can_start: bool = False
@@ -148,6 +150,18 @@ class Announcement:
     sent_ms: int = 0
     introduced: deque[Node] = field(default_factory=lambda: deque(maxlen=MAX_INTRODUCED))
     """The latest of those nodes. All our gossip names them while they are new."""
+
+
+@dataclass(slots=True)
+class OwnAddress:
+    """What this node knows of its own IP address. Only membership/links.py writes it."""
+
+    announced_ip: str = ""
+    """The value of `cluster-announce-ip` that was applied last."""
+    bus_ip: str = ""
+    """The address in our headers. If it is empty, peers use the address of the connection."""
+    was_seen: bool = False
+    """Whether a connection has shown our address since startup."""
 
 
 class Context:
@@ -210,12 +224,9 @@ class Context:
         """Until then this primary serves nothing, so that news of a failover reaches it first."""
         self.awaits_majority = False
         """Whether this primary has restarted or lost its links, and not yet heard from a majority."""
-        self.announced_ip = ""
-        """The value of `cluster-announce-ip` that was applied last."""
-        self.bus_ip = ""
-        """The address in our headers. If it is empty, peers use the address of the connection."""
-        self.has_seen_own_ip = False
-        """Whether a connection has shown our address since startup."""
+        self.may_have_records = any(node.may_have_won for node in view.nodes.values())
+        """False while no node is marked `may_have_won`, so that a ping needs no scan for one."""
+        self.own_address = OwnAddress()
         self.announcement = Announcement()
         self.last_link = 0
         """The ID of the newest outbound link."""
@@ -369,7 +380,7 @@ class Context:
             replication_offset=self.reported_offset,
             slots=primary.bitmap,
             replica_of=me.primary.id if me.primary is not None else None,
-            ip=self.bus_ip,
+            ip=self.own_address.bus_ip,
             port=settings.tls_port if settings.tls_cluster else settings.tcp_port,
             bus_port=settings.bus_port,
             secondary_port=settings.tcp_port if settings.tls_cluster else settings.tls_port,

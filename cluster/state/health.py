@@ -52,6 +52,8 @@ class MessageKind(IntEnum):
     """To a replica: replace the primary in the payload without catching up, if that loses no write."""
     SNAPSHOT = 4
     """The payload has a primary and the offset of its snapshot (see membership/snapshot_offsets.py)."""
+    MAY_HAVE_WON = 5
+    """The payload has a replica that may have won, and its primary (see failover/open_elections.py)."""
 
 
 class HealthReport(NamedTuple):

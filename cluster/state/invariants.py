@@ -49,6 +49,8 @@ def _members(view: ClusterView) -> Iterator[str]:
     members = {node for node in view.nodes.values() if not node.handshake}
     if view.cached_roster is not None and set(view.cached_roster.members) != members:
         yield "the roster is stale"
+    if list(view.others()) != [node for node in view.nodes.values() if not node.is_myself]:
+        yield "the list of the other nodes is stale"
     for link in view.links.values():
         if link.node is not None and view.nodes.get(link.node.id) is not link.node:
             yield f"link {link.id} belongs to a forgotten node"

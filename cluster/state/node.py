@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import field
 from functools import cache
+from typing import NamedTuple
 
 from shoal.cluster.bus.messages import NodeFlag
 from shoal.cluster.slot_sets import NO_SLOTS, ranges_of
@@ -16,6 +17,14 @@ from shoal.cluster.state.former_addresses import FormerAddress
 from shoal.cluster.state.layout_status import NodeStatus
 from shoal.cluster.state.voter_list import VoterStatus
 from shoal.support.lazy_dataclasses import dataclass
+
+
+class Claim(NamedTuple):
+    """A primary's slots, as a bit set, and their version."""
+
+    owner: str
+    config_epoch: int
+    slots: int
 
 
 @dataclass(slots=True, eq=False)
@@ -45,12 +54,23 @@ class Link:
     """How many of the `pings` on an outbound link have been answered."""
     sent_statuses: dict[int, tuple[object, int]] = field(default_factory=dict)
     """By module ID: the last status or change key sent on this link, and its time (see exchange.py)."""
+    sent_claims: tuple[Claim, ...] = ()
+    """The claims of other nodes that we need not repeat on it (see voters/absent_owners.py)."""
     status: NodeStatus | None = None
     """The peer's status for the layout. It ends with this inbound link, because the peer may restart."""
 
     @property
     def is_outbound(self) -> bool:
         return self.id > 0
+
+    @property
+    def has_all_replies(self) -> bool:
+        """Whether this is our own link, and the peer has answered each ping that we have sent on it."""
+        return self.is_outbound and self.pongs >= self.pings
+
+    def answers_ping_after(self, time_ms: int) -> bool:
+        """Whether the latest reply on this link was certainly sent after `time_ms`."""
+        return self.has_all_replies and self.pinged_ms > time_ms
 
 
 @dataclass(slots=True, eq=False, repr=False)
@@ -154,8 +174,10 @@ class Node:
     """When it announced that offset."""
     has_resumed: bool = False
     """Whether its last header said that it has restarted from such a stop."""
+    resumed_ms: int = 0
+    """When we first heard of that restart."""
     has_voted_to_replace_us: bool = False
-    """Whether its last ping said that its vote may still elect one of our replicas."""
+    """Whether its last reply said that its vote may still elect one of our replicas."""
     absent_since_ms: int = 0
     """Since when we have known this replica to be down or out of sync, or 0."""
     missed_offset: int | None = None
@@ -235,6 +257,15 @@ class Node:
     voted_in_epoch: int = 0
     vote_expires_ms: int = 0
     """From then on, that replica no longer counts it."""
+
+    # This replica's own election (see failover/open_elections.py)
+
+    requested_votes_ms: int = 0
+    """When it last requested votes, or 0 if we know the result."""
+    is_asked_to_cancel: bool = False
+    """Whether we are stopping, and wait for its reply."""
+    may_have_won: bool = False
+    """Whether we or a peer stopped without that reply, and we have not learned the result since."""
 
     # What it has last sent in Shoal's own messages
 

@@ -62,6 +62,7 @@ class SavedConfig(Variables):
     missed_offsets: Offsets = variable(
         "missedOffsets", (), parse_offsets, format_offsets, before="clean_stop"
     )
+    possible_winners: frozenset[str] = ids("mayHaveWon", before="clean_stop")
     client_addresses: SavedClientAddresses = variable(
         "clientAddresses", (), parse_client_addresses, format_client_addresses, before="was_reset"
     )
@@ -88,6 +89,7 @@ def saved_config(view: ClusterView) -> SavedConfig:
         outdated=frozenset(node.id for node in view.others() if node.is_outdated),
         final_offsets=tuple((n.id, n.final_offset) for n in nodes if n.final_offset is not None),
         missed_offsets=tuple((n.id, n.missed_offset) for n in nodes if n.missed_offset is not None),
+        possible_winners=frozenset(node.id for node in nodes if node.may_have_won),
         client_addresses=tuple((node.id, node.client_address) for node in nodes if any(node.client_address)),
         **view.variables(),
     )
@@ -136,6 +138,7 @@ def restore_view(saved: SavedConfig, now_ms: int) -> ClusterView:
     for node in loaded.values():
         node.final_offset = final_offsets.get(node.id)
         node.missed_offset = missed_offsets.get(node.id)
+        node.may_have_won = node.id in saved.possible_winners and not node.is_myself
         node.client_address = client_addresses.get(node.id, NO_CLIENT_ADDRESS)
         node.former_address = former_addresses.get(node.id) if node.noaddr else None
         # An outdated replica has missed too much to take over. We are one, unless the file says otherwise.

@@ -108,7 +108,7 @@ class TermState:
         self.proposed: Term | None = None
         """The last term for which we have asked for promises."""
         self.won: Term | None = None
-        """That term, once a quorum has promised it. It is always the term that we have promised."""
+        """The `proposed` term, once a quorum has promised it. It is always the term that we have promised."""
         self.forced: Term | None = None
         """The term that an operator imposed with TAKEOVER."""
         self.force_at_ms = 0

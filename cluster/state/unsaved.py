@@ -10,7 +10,8 @@ The rule: a node commits itself to only two things, a vote and its own config ep
 - it sends only messages that are declared safe, so no votes and no requests for votes. To other nodes, this
   looks like packet loss.
 - those messages describe it as nodes.conf does, so it stays a member in its old role.
-- it postpones role changes. They happen in order once the save succeeds.
+- it postpones role changes. They happen in order once the save succeeds. A won election is undone instead
+  (see failover/unsaved_win.py).
 
 What it knows about other nodes need not be durable, because gossip restores that after a crash. So it may
 follow another primary at once, unless an earlier role change is pending. A primary that joins another shard
@@ -36,7 +37,7 @@ from shoal.cluster.bus.messages import (
     Ping,
     Publish,
 )
-from shoal.cluster.effects import BecomePrimary, Effect, FollowPrimary, Send
+from shoal.cluster.effects import BecomePrimary, Effect, FollowPrimary, ReplicateOpenSlots, Send
 from shoal.cluster.state import desired_state, health, layout_status, term_state
 from shoal.cluster.state.markers import Term
 from shoal.cluster.state.view import ClusterView
@@ -163,6 +164,8 @@ class Unsaved:
             case BecomePrimary():
                 self.waiting.append(effect)
                 return None
+            case ReplicateOpenSlots() if self._view.myself.is_replica:
+                return None  # from an undone win. A replica's stream has only what its primary has sent.
             case FollowPrimary() if self.waiting or self._is_saved_as_primary_of_another_shard():
                 self.waiting.append(effect)
                 return None

@@ -55,6 +55,7 @@ class ClusterView(Variables):
     failing: list[Node] = field(default_factory=list)
     """The nodes with PFAIL or FAIL, so that handling a packet needs no scan. `set_failure` maintains it."""
     cached_roster: Roster | None = None
+    cached_others: tuple[Node, ...] | None = None
     slot_owner: list[Node | None] = field(default_factory=lambda: [None] * SLOT_COUNT)
     """By slot number, for routing. It always agrees with the nodes' `slot_bits`."""
     assigned_bits: int = 0
@@ -197,9 +198,11 @@ class ClusterView(Variables):
         """Recompute `size`."""
         self.size = sum(node.owns_slots for node in self.nodes.values())
 
-    def others(self) -> list[Node]:
-        """Every node but myself."""
-        return [node for node in self.nodes.values() if not node.is_myself]
+    def others(self) -> tuple[Node, ...]:
+        """Every node but myself. The caller may add and remove nodes while it iterates."""
+        if self.cached_others is None:
+            self.cached_others = tuple([node for node in self.nodes.values() if not node.is_myself])
+        return self.cached_others
 
     # Slots
 
@@ -313,6 +316,7 @@ class ClusterView(Variables):
     def add(self, node: Node) -> None:
         self.former_cluster = None
         self.cached_roster = None
+        self.cached_others = None
         self.nodes[node.id] = node
 
     def rename(self, node: Node, new_id: str) -> None:
@@ -327,6 +331,7 @@ class ClusterView(Variables):
         self.unassign(node.slot_bits)
         del self.nodes[node.id]
         self.cached_roster = None
+        self.cached_others = None
         if node.is_failing:
             self.failing.remove(node)
         for replica in node.replicas:

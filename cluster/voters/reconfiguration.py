@@ -27,7 +27,7 @@ from shoal.cluster.state.history import Kind
 from shoal.cluster.state.markers import NO_TERM
 from shoal.cluster.state.node import Link, Node
 from shoal.cluster.state.voter_list import FIRST_LIST, MODULE_ID, Ballot, Group, VoterList, VoterStatus
-from shoal.cluster.voters import selection
+from shoal.cluster.voters import absent_owners, selection
 from shoal.cluster.voters.context import Reconfiguration, VotersContext
 
 BACKOFF_MS = 500
@@ -45,7 +45,7 @@ def receive(context: VotersContext, sender: Node, message: Module, arrived_on: L
     sender.has_witness_directive = status.is_witness
     _merge(context, max(status.ballot, status.voters.ballot), status.voters)
     if message.kind == QUESTION and not view.feigns_failure:
-        exchange.send_status(context, sender, MODULE_ID, _status(context), every_ms=0)
+        _send_status(context, sender, _status(context), REPORT, every_ms=0)
     elif message.kind == QUESTION and status.voters.version < view.voters.version:
         # We restarted empty, and send only probes on our own links (see empty_restart.py).
         # But our replica needs the current list to get our vote.
@@ -266,7 +266,16 @@ def _announce(context: Context) -> None:
         theirs = node.voter_status
         agrees = theirs is not None and theirs.ballot == view.ballot and theirs.voters == view.voters
         every_ms = long_interval_ms if agrees else short_interval_ms
-        exchange.send_status(context, node, MODULE_ID, status, QUESTION, every_ms=every_ms)
+        _send_status(context, node, status, QUESTION, every_ms=every_ms)
+
+
+def _send_status(context: Context, node: Node, status: VoterStatus, kind: int, *, every_ms: float) -> None:
+    """Send our status if it is due. A list of IDs follows the elections that a new voter may have missed."""
+    if not exchange.is_due(context, node, MODULE_ID, status, every_ms):
+        return
+    if not status.voters.is_primaries:
+        absent_owners.send_before_list(context, node)
+    exchange.send_now(context, node, MODULE_ID, status, kind, change_key=status)
 
 
 def _status(context: Context) -> VoterStatus:

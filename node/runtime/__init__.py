@@ -5,6 +5,7 @@
 - `embedded.py`, `embedded_clock.py` and `embedded_resets.py` serve the owner of an embedded node.
 - `cluster_node.py` extends `node.py` for cluster mode. A standalone node does not import it.
 - `cluster_driver.py` feeds bus events and ticks to the cluster state machine.
+- `periodic.py` lets the reactor run those ticks and the cron without a task.
 - `peer_task_driver.py` runs atomic slot migrations, shard queries and the shared state.
 - `link_reserve.py` keeps file descriptors for the links of a growing cluster.
 - `apply_config.py` applies the directives that need a socket, a file or the process.

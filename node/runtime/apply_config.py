@@ -69,8 +69,12 @@ def register_node_hooks(
 
 
 def register_tls_hooks(server: Server, log: Log, certificates: Certificates) -> None:
-    """Register these last: old certificate files may be gone, so a reload cannot be undone."""
-    config, bus_port = server.config, bus_port_of(server.config)
+    """Register the hooks that reload the certificates and apply `tls-replication`.
+
+    Call this last: the old certificate files may be gone, so a reload cannot be undone if a later hook fails.
+    """
+    config = server.config
+    bus_port = bus_port_of(server.config)
 
     def apply_tls() -> None:
         check_cluster_ports(config)
@@ -115,12 +119,14 @@ def _apply_sentinel_port(config: Config, listeners: ClientListeners, log: Log) -
 
 
 def _apply_plain_ports(server: Server, listeners: ClientListeners, log: Log) -> None:
+    """Rebind the plain ports, and lower `maxclients` if the proxy's links need the descriptors."""
     check_plain_ports(server.config)
     _rebind(listeners, log, PORT_TAKEN)
     limit_clients(server.config, log, count_peers(server))
 
 
 def _rebind(listeners: ClientListeners, log: Log, error_reply: str) -> None:
+    """Listen on the configured addresses. On failure, log the cause and reply with `error_reply`."""
     try:
         listeners.rebind()
     except ListeningFailed as error:
@@ -129,6 +135,7 @@ def _rebind(listeners: ClientListeners, log: Log, error_reply: str) -> None:
 
 
 def _apply_maxclients(server: Server) -> None:
+    """Raise the open-file limit for the new `maxclients`, or refuse a value that does not fit."""
     possible = max(1, allow_configured_clients(server.config, count_peers(server)))
     if possible < server.config.maxclients:
         raise DirectiveError(

@@ -2,22 +2,25 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 
-from shoal.cluster.bus.messages import is_light_publish
+from shoal.cluster.bus.messages import Ping, is_light_publish
 from shoal.cluster.effects import Connect, DeliverPublish, LogLine, PersistConfig, Send, TopologyChanged
 from shoal.cluster.events import Event, MessageReceived, Stopping, Tick
 from shoal.cluster.machine import ClusterMachine
 from shoal.node.runtime.disk.nodes_file_saves import NodesFileSaves
-from shoal.node.runtime.network.cluster_bus import Bus, BusLink
+from shoal.node.runtime.network.bus_link import BusLink
+from shoal.node.runtime.network.cluster_bus import Bus
 from shoal.node.runtime.network.heartbeat import Heartbeat, encode_heartbeat
-from shoal.node.runtime.system import SYSTEM, System, let_links_read
+from shoal.node.runtime.periodic import CHECKPOINT, Periodic
+from shoal.node.runtime.system import SYSTEM, System
 from shoal.node.server.server import Server
 
 LATE_SECONDS = 0.1
 """A tick that is this late was delayed by a long command."""
 BATCHED_EFFECTS = frozenset({Connect, DeliverPublish, LogLine, PersistConfig, Send, TopologyChanged})
-"""These may wait for the end of a batch. Any other, such as a change of role, affects the next step."""
+"""The effects that may wait for the end of a batch. Others, like a change of role, affect the next step."""
+ROUTINE_EFFECTS = frozenset({Send})
 
 
 class ClusterDriver:
@@ -31,8 +34,9 @@ class ClusterDriver:
         self.on_tick: Callable[[], None] = lambda: None
         self._next_tick_ms = 0
         self._is_sleeping = False
-        """Whether `run_ticks` waits for `_next_tick_ms`. Otherwise it is about to read the deadline again."""
-        self._deadline_moved = self._system.Event()
+        """Whether `_run_ticks` waits for `_next_tick_ms`. If not, it is about to read the deadline again."""
+        self._ticks: Periodic | None = None
+        self._saves: NodesFileSaves | None = None
         self._heartbeat: Heartbeat | None = None
         self._links: Mapping[int, BusLink] = {}
         self._unreachable_ids: set[str] = set()
@@ -46,14 +50,17 @@ class ClusterDriver:
         """Step the state machine and perform its effects."""
         self.cluster_events((event,))
 
-    def cluster_events(self, events: Iterable[Event]) -> None:
+    def cluster_events(self, events: Iterable[Event]) -> bool:
         """Step the state machine with each event, and perform all effects in their order.
 
         No command runs in between, so the events share one save of nodes.conf and one update of the gates.
+        Returns whether the batch was routine: it had only pings or Pub/Sub messages, which caused nothing but
+        packets. No background job has become due then.
         """
         server = self.server
         assert server.cluster is not None
         has_stepped = False
+        is_routine = server.durable is None and not (self._saves is None or self._saves.is_due)
         for event in events:
             if self._unreachable_ids and isinstance(event, MessageReceived) and self._is_lost(event):
                 continue
@@ -64,12 +71,16 @@ class ClusterDriver:
             else:
                 server.cluster.step(event)
                 has_stepped = True
-            if not BATCHED_EFFECTS.issuperset(map(type, server.effects[queued:])):
+                is_routine &= type(event) is MessageReceived and type(event.message) is Ping
+            kinds = set(map(type, server.effects[queued:]))
+            is_routine &= kinds <= ROUTINE_EFFECTS
+            if not kinds <= BATCHED_EFFECTS:
                 # An earlier step's TopologyChanged would show this step's view to a server in its old role.
                 server.effects.sort(key=lambda effect: isinstance(effect, TopologyChanged))
                 self._finish_turn()
         if has_stepped or server.effects:
             self._finish_turn()
+        return is_routine
 
     def _is_lost(self, event: MessageReceived) -> bool:
         is_lost = self._sender_of(event) in self._unreachable_ids
@@ -105,7 +116,13 @@ class ClusterDriver:
 
     # --- ticks -------------------------------------------------------------------------------------
 
-    async def run_ticks(self, bus: Bus, saves: NodesFileSaves) -> None:
+    def make_ticks(self, bus: Bus, saves: NodesFileSaves) -> Periodic:
+        """Return the periodic work of the state machine, for the reactor to run."""
+        self._saves = saves
+        self._ticks = Periodic(self._run_ticks(bus, saves))
+        return self._ticks
+
+    def _run_ticks(self, bus: Bus, saves: NodesFileSaves) -> Iterator[float]:
         """Tick the state machine at each of its deadlines.
 
         After a long command or on an overloaded machine, packets are waiting in the sockets. They are read
@@ -128,28 +145,30 @@ class ClusterDriver:
             seconds = (self._next_tick_ms - self._system.steady_ms()) / 1000
             if seconds <= 0:
                 if seconds < -LATE_SECONDS:
-                    await let_links_read(self._system)
-                await bus.read_ready()
+                    yield from (CHECKPOINT, CHECKPOINT)  # see `let_links_read`
+                yield from bus.read_ready()
                 saves.tick()
                 self.cluster_event(Tick(self.is_quiescent))
                 self._heartbeat.mark_served(saves.limit_to_saved(cluster.machine.header()))
                 self.on_tick()
-                await self._system.checkpoint()
+                yield CHECKPOINT
             else:
-                self._deadline_moved = self._system.Event()
                 self._is_sleeping = True
-                with self._system.move_on_after(seconds):
-                    await self._deadline_moved.wait()
+                yield seconds
                 self._is_sleeping = False
 
     def reschedule(self, machine: ClusterMachine) -> None:
         """Bring the next tick forward if an event has made the deadline earlier."""
         if self._is_sleeping and machine.timer_deadline() < self._next_tick_ms:
-            self._deadline_moved.set()
+            self._read_deadline_again()
 
     def end_idle_mode(self) -> None:
         self.is_quiescent = False
-        self._deadline_moved.set()
+        self._read_deadline_again()
+
+    def _read_deadline_again(self) -> None:
+        if self._ticks is not None and self._is_sleeping:
+            self._ticks.wake()
 
     def stop(self, bus: Bus, saves: NodesFileSaves) -> None:
         """Save nodes.conf for the last time, and then announce a primary's final offset."""

@@ -18,8 +18,7 @@ from shoal.node.runtime.disk.shared_file import SharedFile
 from shoal.node.runtime.link_reserve import LinkReserve
 from shoal.node.runtime.network.bus_guard import BusGuard
 from shoal.node.runtime.network.cluster_bus import Bus
-from shoal.node.runtime.network.hostname_lookups import look_up_hostnames
-from shoal.node.runtime.network.listener import accept_forever
+from shoal.node.runtime.network.hostname_lookups import HostnameLookups
 from shoal.node.runtime.network.sockets import ListeningFailed, Sockets
 from shoal.node.runtime.network.tls.certificates import Certificates
 from shoal.node.runtime.network.upstream_connector import UpstreamConnector
@@ -48,8 +47,10 @@ class ClusterNodeRuntime(NodeRuntime):
         self.nodes_file = nodes_file
         self.cluster_driver = ClusterDriver(server, self.finish_turn, system)
         self.cluster_driver.on_tick = self._share_tick
+        self._hostname_lookups: HostnameLookups | None = None
 
     def _before_loading(self, certificates: Certificates, saved: SavedConfig | None) -> None:
+        """Create the bus, which does not listen yet, and the upstream connector. Apply the shared state."""
         config = self.server.config
         recall_shard(self.server.context, saved)
         self.bus = Bus(self.cluster_driver, self.nursery, BusGuard(config, certificates, self.log))
@@ -74,9 +75,16 @@ class ClusterNodeRuntime(NodeRuntime):
             raise LoadingFailed(str(error)) from None
 
     def _after_loading(self, sockets: Sockets, certificates: Certificates, saved: SavedConfig | None) -> None:
+        """Join the cluster, and start the bus, the hostname lookups and the peer tasks.
+
+        From now on, the plain ports and the reserve of file descriptors follow each change of the topology.
+        """
         machine = self._join_cluster(saved, sockets.bus)
+        self.reactor.add_bus(self.bus.fileno(), self.bus.serve)
         self.server.link_buffer = self.bus.link_buffer
-        self.nursery.start_soon(look_up_hostnames, machine, self.cluster_driver.cluster_event, self.idle_mode)
+        report = self.cluster_driver.cluster_event
+        self._hostname_lookups = HostnameLookups(machine, report, self.idle_mode, self.nursery)
+        self.reactor.start_periodic(self._hostname_lookups.periodic)
         self.peer_task_driver = PeerTaskDriver(
             self.server, self.finish_turn, self.nursery, certificates, self.append_only.appender
         )
@@ -122,8 +130,8 @@ class ClusterNodeRuntime(NodeRuntime):
         known = "No cluster configuration found" if saved is None else "Node configuration loaded"
         self.log.notice(f"{known}, I'm {cluster.view.myself.id}")
         for sock in listening:
-            self.nursery.start_soon(accept_forever, sock, self.bus.accept)
-        self.nursery.start_soon(self.cluster_driver.run_ticks, self.bus, saves)
+            self.bus.listen(sock)
+        self.reactor.start_periodic(self.cluster_driver.make_ticks(self.bus, saves))
         return cluster.machine
 
     def use_nodes_file_saves(self, saves: NodesFileSaves) -> None:
@@ -139,9 +147,14 @@ class ClusterNodeRuntime(NodeRuntime):
             self.server.slot_migrations.wake()
 
     def _awaits_save(self) -> bool:
+        """Whether a durable save of nodes.conf is pending."""
         return self.config_saves is not None and self.config_saves.must_be_durable
 
     def _replace_data_files(self) -> None:
+        """Replace the AOF and the snapshot, which still have the keys from before CLUSTER RESET.
+
+        Raises OSError on failure.
+        """
         if self.server.config.appendonly:
             self.append_only.replace()
         if not self.snapshots.replace():
@@ -152,6 +165,7 @@ class ClusterNodeRuntime(NodeRuntime):
         self.upstream_connector.simulate_partition(node_ids)
 
     def _review_idle_mode(self) -> None:
+        """Update the idle mode, counting a pending save of nodes.conf as cluster work."""
         self.idle_mode.has_cluster_work |= self.config_saves is not None and self.config_saves.is_due
         super()._review_idle_mode()
         self.cluster_driver.is_quiescent = self.idle_mode.is_quiescent
@@ -164,4 +178,6 @@ class ClusterNodeRuntime(NodeRuntime):
 
     def _end_idle_mode(self) -> None:
         self.cluster_driver.end_idle_mode()
+        if self._hostname_lookups is not None:
+            self._hostname_lookups.resume()
         super()._end_idle_mode()

@@ -40,6 +40,7 @@ if TYPE_CHECKING:
     from shoal.node.runtime.network.shared_port.shared_port import SharedPort
 
 _CHANNEL = 0
+"""The file descriptor of the control channel: standard input."""
 _WATCH_MS = 500
 _READ_BYTES = 4096
 
@@ -59,16 +60,21 @@ def exit_with_owner() -> None:
 
 
 def _read_line() -> bytes:
-    """Leaves later lines in the socket, so that it stays readable. Returns nothing at its end."""
-    channel, line = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM, 0, _CHANNEL), b""
+    """Read one line from the control channel, blocking. Return empty bytes if the owner has closed it.
+
+    Later lines are left in the socket, so that it stays readable.
+    """
+    channel = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM, 0, _CHANNEL)
+    line = b""
     try:
         while not line.endswith(b"\n"):
             if not (waiting := channel.recv(_READ_BYTES, socket.MSG_PEEK)):
                 return b""
+            # Consume up to the first newline, or all that was peeked if there is none.
             line += channel.recv(waiting.find(b"\n") + 1 or len(waiting))
         return line
     finally:
-        channel.detach()
+        channel.detach()  # keeps standard input open
 
 
 class ControlChannel:
@@ -86,15 +92,20 @@ class ControlChannel:
         self._server = server
         self._reactor = reactor
         self._cut_members = cut_members
+        """Cuts the links to the nodes with these IDs, and allows all others."""
         self._primary = primary
         self._group: Path | None = None
+        """The directory that the owner's nodes share. None until the first line has arrived."""
         self._rules: Rules | None = None
         self._shared_port = shared_port
         self._clock = clock
         self._resets = Resets(reactor)
 
     async def run(self) -> None:
-        """Serve the owner. A pause is a blocking read: after SIGSTOP, the node could not exit by itself."""
+        """Apply and acknowledge each line from the owner, until the channel closes.
+
+        A pause is a blocking read of the next line. After SIGSTOP, the node could not exit by itself.
+        """
         host = self._server.host
         with open(_CHANNEL, "r+b", buffering=0, closefd=False) as channel, suppress(ConnectionError):  # noqa: ASYNC230
             while True:
@@ -115,7 +126,13 @@ class ControlChannel:
                 channel.write(b"\n")
 
     def _set_rules(self, conditions: Mapping[str, Any]) -> None:
-        group, rules = Path(conditions["group"]), conditions["rules"]
+        """Install the owner's faults and recordings, unless the node is paused.
+
+        The first call also makes the node list its outbound connections in the group's directory, so that
+        other nodes can tell them from the application's.
+        """
+        group = Path(conditions["group"])
+        rules = conditions["rules"]
         if self._group is None:
             self._group = self._clock.group = group
             dial.observers.append(partial(declare_own, group))
@@ -128,6 +145,7 @@ class ControlChannel:
             self._reactor.finish_turn()
 
     def _partition(self, ports: Mapping[str, int]) -> None:
+        """Simulate a partition from the nodes in `ports`, which maps their IDs to their client ports."""
         self._cut_members(ports)
         self._primary.unreachable_ports = set(ports.values())
         link = self._server.replication.primary_link

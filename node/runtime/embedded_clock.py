@@ -29,23 +29,32 @@ _JUMP_MS = 500
 
 
 class EmbeddedClock:
-    def __init__(self, reactor: Reactor) -> None:
-        """Call this before loading, which drops the keys that have expired by this clock.
+    """Sets the node's wall clock as its owner asks: shifted, stopped, or following the owner's clock."""
 
-        The control channel begins with a socket for questions. The first settings wait in that socket.
+    def __init__(self, reactor: Reactor) -> None:
+        """Receive the socket on which the owner tells the time, and apply the first settings in it.
+
+        That socket is the first message on the control channel. Call this before loading, which drops the
+        keys that have expired by this clock.
         """
-        self._reactor, self._server = reactor, reactor.server
+        self._reactor = reactor
+        self._server = reactor.server
         with socket.fromfd(0, socket.AF_UNIX, socket.SOCK_STREAM) as channel:
             self._owner = socket.socket(fileno=socket.recv_fds(channel, 1, 1)[1][0])
         self._owner.set_inheritable(False)
         self.group: Path | None = None
         """The directory that lists the connections of the nodes and their owner."""
         self._settings: Mapping[str, Any] = {}
-        self._is_faked = self._is_answer_late = False
+        self._is_faked = False
+        """Whether the followed clock shows a time other than the real one."""
+        self._is_answer_late = False
+        """Whether the owner has yet to answer the last question."""
         self._last_ms = clock.both_ms()
+        """The wall clock and the steady clock at the last turn or change of settings."""
         self._configure(json.loads(self._owner.recv(4096)))
 
     def apply(self, settings: Mapping[str, Any]) -> None:
+        """Switch to these settings if they are new, and expire the keys that are due by the new time."""
         if settings != self._settings:
             before_ms = clock.unix_ms()
             self._configure(settings)
@@ -53,8 +62,16 @@ class EmbeddedClock:
             self._reactor.finish_turn()
 
     def _configure(self, settings: Mapping[str, Any]) -> None:
-        self._settings, self._reactor.before_turn = settings, None
-        ahead_ms, set_ms, since = settings["ahead_ms"], settings["set_ms"], settings["running_since"]
+        """Set the clock according to the settings. `ahead_ms` is added in each case.
+
+        The clock runs on from `set_ms` if `running_since` is given, and otherwise stands at `set_ms`. Without
+        `set_ms`, it follows the owner's clock or shows the real time.
+        """
+        self._settings = settings
+        self._reactor.before_turn = None
+        ahead_ms = settings["ahead_ms"]
+        set_ms = settings["set_ms"]
+        since = settings["running_since"]
         self._server.context.has_test_clock = set_ms is not None or settings["follows"]
         if since is not None:
             passed_ms = round((time.clock_gettime(time.CLOCK_MONOTONIC) - since) * 1000)
@@ -70,7 +87,10 @@ class EmbeddedClock:
         SYSTEM.update_clocks(self._server.keyspace)
 
     def _catch_up(self, skipped_ms: int) -> None:
-        """Delete the expired keys, so that DBSIZE and notifications do not lag behind. Age the others."""
+        """Delete all expired keys now, and add `skipped_ms` to the idle time of the others.
+
+        Otherwise DBSIZE and the notifications would lag behind a jump of the clock.
+        """
         server = self._server
         if server.loading or server.gates.is_script_suspended:
             return
@@ -87,16 +107,25 @@ class EmbeddedClock:
     # --- following ---------------------------------------------------------------------------------
 
     def _before_turn(self, ready: Iterable[tuple[int, int]]) -> None:
+        """Adopt the owner's time, and expire keys if it has jumped ahead or a faked time has advanced."""
         self._follow(ready)
-        (wall_ms, steady_ms), self._last_ms = self._last_ms, clock.both_ms()
-        step_ms, passed_ms = self._last_ms[0] - wall_ms, self._last_ms[1] - steady_ms
+        last_wall_ms, last_steady_ms = self._last_ms
+        self._last_ms = clock.both_ms()
+        step_ms = self._last_ms[0] - last_wall_ms
+        passed_ms = self._last_ms[1] - last_steady_ms
         if step_ms - passed_ms >= _JUMP_MS:
             self._catch_up(step_ms)
         elif self._is_faked and step_ms > 0:
             self._catch_up(0)
 
     def _follow(self, ready: Iterable[tuple[int, int]] | None) -> None:
-        asked_ms, ahead_ms = clock.real_ms(), self._settings["ahead_ms"]
+        """Ask the owner for the time. Stop the clock at that time, unless it is the real one.
+
+        `ready` has the turn's poll events. A faked clock returns to real time only if they include a client's
+        input, or if `ready` is None, which means that the settings have just changed.
+        """
+        asked_ms = clock.real_ms()
+        ahead_ms = self._settings["ahead_ms"]
         if (told_ms := self._ask()) is None:
             return
         if not asked_ms - 1 <= told_ms <= clock.real_ms() + 1:
@@ -107,7 +136,11 @@ class EmbeddedClock:
             clock.simulate(ahead_ms=ahead_ms)
 
     def _ask(self) -> int | None:
-        """An owner that stands in a debugger delays only one turn."""
+        """Return the owner's time in Unix milliseconds, or None if it does not answer in time.
+
+        No new question is sent until a late answer has arrived. So an owner that is stopped in a debugger
+        delays only one turn.
+        """
         with suppress(OSError):
             if self._is_answer_late:
                 self._owner.settimeout(0)

@@ -14,23 +14,34 @@ from shoal.node.runtime.network.reactor import Reactor
 from shoal.node.server.config.config import DIRECTIVES
 
 _ACCESS = frozenset({"bind", "port", "dir", "requirepass", "masterauth", "masteruser"})
-"""A new process must be where its owner expects it, and let it in."""
+"""Directives that are not carried over: the owner must be able to reach a new process, and to log in."""
 
 
 class Resets:
+    """Helps the owner to reset the node between tests, or to replace it with an equal process."""
+
     def __init__(self, reactor: Reactor) -> None:
-        self._reactor, self._server = reactor, reactor.server
+        self._reactor = reactor
+        self._server = reactor.server
         config = self._server.config
         self._first_values = {each.name: config.value(each) for each in DIRECTIVES.values() if each.mutable}
         self._first_users = set(self._server.acl.lines)
         self._server.pause.on_client_pause = self._note_pause
 
     def _note_pause(self) -> None:
-        """The owner looks for this file. Asking in every reset would make it four times as slow."""
+        """Create the file that tells the owner of a CLIENT PAUSE.
+
+        Asking the node in every reset would make resets four times as slow.
+        """
         with suppress(OSError):
             Path(self._server.config.file or "").with_name("clients-paused").touch()
 
     def apply(self, requests: Mapping[str, Any]) -> None:
+        """Handle the owner's requests.
+
+        `save_setup` names a file for the commands of `_setup`, as JSON with hexadecimal arguments. `unpause`
+        ends a CLIENT PAUSE.
+        """
         server = self._server
         if path := requests.get("save_setup"):
             with suppress(OSError):

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import json
 import os
+from collections.abc import Iterable
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -20,15 +21,22 @@ from shoal.support.own_connections import is_own
 
 
 class Rules:
+    """Connects the owner's rules to the server's fault injection and emulation."""
+
     def __init__(self, server: Server, directory: Path) -> None:
         self._emulation = server.gates.emulation
         self._faults = Faults(
             server,
-            lambda path: _append(path, b"."),
+            lambda path: _append(path, b"."),  # one byte per hit, so the position is the count
             lambda session: is_own(directory, session.address, session.local_address),
         )
 
     def change(self, rules: list[dict[str, Any]], *, is_reset: bool) -> None:
+        """Replace the rules. A rule's `kind` is "record", "refusals" or that of a fault.
+
+        The first records commands in the file at `path`, and the second only those that the emulation
+        refuses.
+        """
         paths = [rule["path"] for rule in rules if rule["kind"] == "record"]
         faults = [Fault(**rule) for rule in rules if rule["kind"] not in ("record", "refusals")]
         if self._emulation is not None:
@@ -39,20 +47,24 @@ class Rules:
 
 def _record_refusal(paths: list[str], release: str, refusal: Refusal) -> None:
     """Record a command with only the fields that its report needs."""
-    feature = f"{refusal.feature} in a script" if refusal.is_in_script else refusal.feature
-    words = [word.decode("utf-8", "surrogateescape") for word in refusal.argv]
+    details = [release, refusal.feature, str(refusal.needs), *_texts(refusal.client)]
     unused = {"keys": [], "far_patterns": [], "database": 0, "is_clustered": False}
-    _record(paths, {"words": words, "refusal": [release, feature, str(refusal.needs)], **unused})
+    _record(paths, {"words": _texts(refusal.argv), "refusal": details, **unused})
+
+
+def _texts(words: Iterable[bytes]) -> list[str]:
+    return [word.decode("utf-8", "surrogateescape") for word in words]
 
 
 def _record(paths: list[str], command: dict[str, Any]) -> None:
+    """Append a command to each of these files, as one line of JSON."""
     line = json.dumps(command).encode() + b"\n"
     for path in paths:
         _append(path, line)
 
 
 def _append(path: str, data: bytes) -> int:
-    """Returns the position after `data`, or 0 if the owner has removed the rule."""
+    """Append to a rule's file. Return the position after `data`, or 0 if the owner has removed the file."""
     try:
         descriptor = os.open(path, os.O_WRONLY | os.O_APPEND)
     except FileNotFoundError:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import gc
 import os
-import platform
 import resource
 import secrets
 import sys
@@ -26,18 +25,21 @@ from shoal.support.text_files import read_text
 class RealHost:
     def __init__(self, crash_report: CrashReport) -> None:
         self.is_asleep = False
+        """Whether the node simulates a hang, for DEBUG SLEEP or the owner of an embedded node."""
         self._crash_report = crash_report
+        system = os.uname()  # the module `platform` is slow to import
         self._facts = ProcessFacts(
             process_id=os.getpid(),
             executable=sys.executable,
-            operating_system=f"{platform.system()} {platform.release()} {platform.machine()}",
-            python=platform.python_version(),
+            operating_system=f"{system.sysname} {system.release} {system.machine}",
+            python=sys.version.split()[0],
             multiplexing="epoll" if HAS_EPOLL else "kqueue",
             system_memory_bytes=system_memory_bytes(),
         )
         self._disk = Disk()
 
     def heap_bytes(self) -> int | None:
+        """Return the size of the heap in use, or None if this system cannot measure it."""
         measure = heap_meter()
         return None if measure is None else measure()
 
@@ -79,7 +81,11 @@ class RealHost:
         return secrets.token_bytes(size)
 
     def rewrite_file(self, path: str, change: Callable[[str], str]) -> str:
-        """Replace the file atomically and durably, keeping its permissions."""
+        """Pass the file's text through `change`, write the result back and return it.
+
+        The file is replaced atomically and durably, and keeps its permissions. A missing file counts as
+        empty.
+        """
         target = located(Path(path))
         text = change(read_text(target) if target.exists() else "")
         temporary = target.with_name(f"{target.name}.{os.getpid()}.tmp")

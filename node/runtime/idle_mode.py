@@ -56,10 +56,14 @@ class IdleMode:
         self.has_cluster_work = False
         """Set this for activity that only the cluster state machine has to follow up."""
         self._counters = self._clients = (0, 0)
+        """What `_note_activity` saw last: (commands, changes of keys) and (connections, sessions)."""
         self._all_commands = self._passive_commands = 0
         self._active_ms = self._worked_ms = system.steady_ms()
+        """The times of the last activity of any kind, and of the last that an idle node may not have."""
         self._second = self._earlier_turns = 0
+        """The current second, and the count of turns when it was first seen."""
         self._ended = system.Event()
+        """Set, and then replaced, whenever the node stops being quiescent or idle."""
 
     def tick(self) -> None:
         """Look for pending periodic work, and update the mode."""
@@ -85,6 +89,11 @@ class IdleMode:
             self._on_end()
 
     def _note_activity(self, now_ms: int) -> None:
+        """Record the time if anything has happened since the last call, and clear the flags.
+
+        Commands that are not passive, changes of keys, `was_disturbed` and frequent turns end both quiescence
+        and idleness. Connections and cluster work end only quiescence.
+        """
         server = self._server
         if server.statistics.commands != self._all_commands:  # counting the calls is slow
             self._all_commands = server.statistics.commands
@@ -101,10 +110,12 @@ class IdleMode:
         self.was_disturbed = self.has_cluster_work = False
 
     def _is_in_protocol(self) -> bool:
+        """Whether the cluster state machine is in the middle of a protocol, such as an election."""
         cluster = self._server.cluster
         return cluster is not None and cluster.machine.has_own_work
 
     def _turns_in(self, second: int) -> int:
+        """Return the number of turns since the first call in this second."""
         turns = self._server.statistics.turns
         if second != self._second:
             self._second = second

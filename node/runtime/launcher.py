@@ -33,13 +33,20 @@ _MAX_MESSAGE_BYTES = 1 << 22
 
 
 class _Descriptors(NamedTuple):
+    """The file descriptors that the supervisor sends for a new node."""
+
     channel: int
+    """The node's own socket to the supervisor."""
     directory: int
+    """The node's working directory."""
     stdin: int
     output: int
+    """The node's standard output and standard error."""
 
 
 class _ForkServer:
+    """Takes requests on the socket that was standard input. Signals wake it through a socket pair."""
+
     def __init__(self) -> None:
         self._requests = socket.socket(fileno=os.dup(0))
         with open(os.devnull, "rb") as nothing:
@@ -50,7 +57,7 @@ class _ForkServer:
         self._signal_writer.setblocking(False)
         signal.set_wakeup_fd(self._signal_writer.fileno())
         for number in _SIGNALS:
-            signal.signal(number, lambda *_: None)
+            signal.signal(number, lambda *_: None)  # without a handler, the wake-up socket gets nothing
 
     def serve(self) -> _Descriptors:
         """Fork for each request, and report exits. Returns only in a child, with its descriptors."""
@@ -83,6 +90,7 @@ class _ForkServer:
         return None
 
     def _report_exits(self, *, wait: bool) -> None:
+        """Reap the nodes that have exited, and send each status. With `wait`, block until all have."""
         while self._channels:
             pid, status = os.waitpid(-1, 0 if wait else os.WNOHANG)
             if pid == 0:

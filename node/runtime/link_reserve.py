@@ -23,10 +23,14 @@ class LinkReserve:
         self._server = server
         self._log = log
         self._peers = 0
-        """The greatest number so far."""
+        """The greatest number of peers so far."""
 
     def update(self) -> None:
-        """Runs when the topology has changed, which a reshard does thousands of times."""
+        """Reserve descriptors for any new peers, and close clients if that has lowered `maxclients`.
+
+        This runs after each change of the topology, of which a reshard makes thousands. So it returns early
+        unless the cluster has grown.
+        """
         assert self._server.cluster is not None
         if len(self._server.cluster.view.nodes) - 1 <= self._peers:
             return

@@ -26,6 +26,7 @@ def import_node() -> None:
 
 
 def main() -> None:
+    """Set up the signals, run a node with the command line's arguments, and exit with its status."""
     if not CAN_RUN_NODES:
         sys.exit(f"{NEEDS_POSIX}.")
     if os.getpid() == 1:  # it gets no signal without a handler, and the node's own comes a second later

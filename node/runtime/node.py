@@ -9,7 +9,7 @@ from __future__ import annotations
 import os
 import socket
 from collections import deque
-from collections.abc import Awaitable, Callable, Collection
+from collections.abc import Awaitable, Callable, Collection, Iterator
 from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, cast
@@ -45,6 +45,7 @@ from shoal.node.runtime.network.shared_port.request import primary_endpoint_requ
 from shoal.node.runtime.network.sockets import Sockets
 from shoal.node.runtime.network.tls.certificates import Certificates
 from shoal.node.runtime.network.tls.clients import TlsClients
+from shoal.node.runtime.periodic import Periodic
 from shoal.node.runtime.process import systemd
 from shoal.node.runtime.process.defragmentation import Defragmenter
 from shoal.node.runtime.process.fatal_errors import GuardedNursery
@@ -102,7 +103,7 @@ IDLE_CRON_SECONDS = 1.05
 ROUTINE_EFFECTS = frozenset({Send, SendToPrimary, PublishToCluster, DeliverPublish})
 """The effects that even a quiescent node has."""
 CLUSTER_EFFECTS = frozenset({CloseLink, Connect, LogLine, PersistConfig, TopologyChanged})
-"""These end quiescence, but leave the node idle (see idle_mode.py)."""
+"""The effects that end quiescence, but leave the node idle (see idle_mode.py)."""
 
 
 class NodeRuntime:
@@ -144,12 +145,14 @@ class NodeRuntime:
         self.exit_status = 0
         self._has_stopped = False
         self.idle_mode = IdleMode(server, system, self._has_periodic_work, self._end_idle_mode)
-        self._cron_wanted, self._last_cron_ms = self.system.Event(), 0
+        self._cron = Periodic(self._run_cron())
+        self._last_cron_ms = 0
         self._deferred_saves: deque[Session] = deque()
         """Clients whose SAVE waits for a script to end."""
         self.config_saves: NodesFileSaves | None = None
         """None outside cluster mode."""
         self._boot_note: BootNote | None = None
+        """None outside cluster mode. It may hold back a replica's confirmation of a marker."""
 
     async def run(self, sockets: Sockets, certificates: Certificates, saved: SavedConfig | None) -> int:
         """Load the dataset, then serve until shutdown. Return the exit status.
@@ -176,7 +179,7 @@ class NodeRuntime:
             register_tls_hooks(self.server, self.log, certificates)
             nursery.start_soon(certificates.watch_files)
             nursery.start_soon(self.reactor.run)
-            nursery.start_soon(self._run_cron)
+            self.reactor.start_periodic(self._cron)
             nursery.start_soon(Defragmenter(self.server).run, self.idle_mode)
             nursery.start_soon(self.shutdown.handle_signals, self._wake_cron)
             nursery.start_soon(self._exit_despite_hung_disk)
@@ -194,8 +197,14 @@ class NodeRuntime:
             systemd.report(self.server.config.supervised, systemd.READY)
             if owner_clock is not None:
                 await self._join_primary_endpoint(tls)
-                links = self._simulate_partition, self.primary_connection
-                await ControlChannel(self.server, self.reactor, *links, shared_port, owner_clock).run()
+                await ControlChannel(
+                    self.server,
+                    self.reactor,
+                    self._simulate_partition,
+                    self.primary_connection,
+                    shared_port,
+                    owner_clock,
+                ).run()
         return self.exit_status
 
     async def _exit_despite_hung_disk(self) -> None:
@@ -210,7 +219,7 @@ class NodeRuntime:
         """Start what the first client and loading depend on. A standalone node has nothing of that kind."""
 
     def _after_loading(self, sockets: Sockets, certificates: Certificates, saved: SavedConfig | None) -> None:
-        """Connect to the other nodes."""
+        """Connect to the other nodes. For a standalone node, that is the primary in `replicaof`."""
         if self.server.config.replicaof is not None:
             self.server.follow_primary(*self.server.config.replicaof)
 
@@ -218,6 +227,7 @@ class NodeRuntime:
         """Cut the links to these members of the cluster. A standalone node has none."""
 
     async def _share_port(self, tls: TlsClients) -> SharedPort | None:
+        """Join the shared plain port of a local cluster, if the environment asks for it."""
         if (request := sharing_request()) is None:
             return None
         from shoal.node.runtime.network.shared_port.shared_port import SharedPort  # only for local clusters
@@ -227,6 +237,7 @@ class NodeRuntime:
         return shared_port
 
     async def _join_primary_endpoint(self, tls: TlsClients) -> None:
+        """Join the port on which only the primary accepts, if the environment asks for it."""
         if request := primary_endpoint_request():
             from shoal.node.runtime.network.shared_port.primary_endpoint import serve_primary_endpoint
 
@@ -246,8 +257,13 @@ class NodeRuntime:
     # --- effects -----------------------------------------------------------------------------------
 
     def perform_effects(self) -> None:
-        """Perform all queued effects in order, including those queued along the way."""
-        server, saves = self.server, self.config_saves
+        """Perform all queued effects in order, including those queued along the way.
+
+        Then save nodes.conf if that is due, which may queue more effects. If the cluster state machine has
+        handled an event, its next tick is rescheduled.
+        """
+        server = self.server
+        saves = self.config_saves
         while True:
             while server.effects or server.aof.pending:
                 self._perform_all(server.take_effects())
@@ -266,6 +282,11 @@ class NodeRuntime:
             self.cluster_driver.reschedule(cluster.machine)
 
     def _perform_all(self, effects: list[ServerEffect]) -> None:
+        """Perform effects in order, and report them to the idle mode as activity.
+
+        While a durable save of nodes.conf is pending, `saves.admit` does that save before an effect that
+        depends on it. If the save fails, only the safe part of the effect is performed, if any.
+        """
         saves = self.config_saves
         for effect in effects:
             if type(effect) in CLUSTER_EFFECTS:
@@ -278,6 +299,7 @@ class NodeRuntime:
                 self._perform(admitted)
 
     def _perform(self, effect: ServerEffect) -> None:
+        """Pass one effect to the part of the runtime that performs it."""
         match effect:
             case SendToPrimary():  # listed first, because each marker has one
                 if self._boot_note is None or self._boot_note.admits(effect):
@@ -348,7 +370,7 @@ class NodeRuntime:
 
     # --- background work ---------------------------------------------------------------------------
 
-    async def _run_cron(self) -> None:
+    def _run_cron(self) -> Iterator[float]:
         """Run periodic work ten times a second: a turn for the jobs that poll, save points and so on.
 
         An idle node does that once a second, or with each tick of its cluster.
@@ -356,13 +378,10 @@ class NodeRuntime:
         after_clients = Trimmer()
         self.kept_copies.find()
         while True:
-            seconds = max(IDLE_CRON_SECONDS, CRON_SECONDS) if self.idle_mode.is_idle else CRON_SECONDS
-            with self.system.move_on_after(seconds):
-                await self._cron_wanted.wait()
+            yield max(IDLE_CRON_SECONDS, CRON_SECONDS) if self.idle_mode.is_idle else CRON_SECONDS
             now_ms = self.system.steady_ms()
             has_slept_long = now_ms - self._last_cron_ms > 2 * 1000 * CRON_SECONDS
             self._last_cron_ms = now_ms
-            self._cron_wanted = self.system.Event()
             if self.server.cron_is_paused:
                 continue
             self._review_idle_mode()
@@ -384,16 +403,18 @@ class NodeRuntime:
                 self._save(None)
 
     def _wake_cron(self) -> None:
-        self._cron_wanted.set()
+        self._cron.wake()
 
     def _review_idle_mode(self) -> None:
+        """Update the idle mode, and tell the reactor whether the node must see every turn."""
         self.idle_mode.tick()
         self.reactor.is_idle = self.idle_mode.is_idle
 
     def _acknowledge_early(self) -> None:
+        """Send a replica's offset to its primary now, because an idle node's next tick is too late."""
         if (link := self.server.replication.primary_link) and link.is_connected:
             self.system.update_clocks(self.server.keyspace)
-            link.acknowledge()  # the next tick would be too late
+            link.acknowledge()
 
     def _has_periodic_work(self) -> bool:
         return (
@@ -421,6 +442,7 @@ class NodeRuntime:
         self._start_writing(self.snapshots.begin(waiting), waiting)
 
     def _start_writing(self, save: SnapshotFile | None, waiting: Session | None) -> None:
+        """Write a snapshot in a new task, if one has begun. `waiting` is the client that awaits it."""
         if save is not None:
             self.nursery.start_soon(self._write_snapshot, save, waiting)
 
@@ -451,4 +473,5 @@ class NodeRuntime:
             self.cluster_driver.stop(self.bus, self.config_saves)
         self.log.warning("Shoal is now ready to exit, bye bye...")
         self._has_stopped = True
+        self.reactor.stop()
         self.nursery.cancel_scope.cancel()

@@ -34,12 +34,15 @@ class _Connection:
     """The socket of one `PeerLink`. It calls `on_event` after each report to the link."""
 
     def __init__(self, link: PeerLink, on_event: Callable[[], None], system: System) -> None:
-        self.link, self._on_event, self._system = link, on_event, system
+        self.link = link
+        self._on_event = on_event
+        self._system = system
         self.scope = self._system.CancelScope()
         self._socket: socket.socket | None = None
         self._unsent: deque[memoryview] = deque()
-        """One buffer would be copied whole whenever it grows after a partial send."""
+        """A queue, because a single buffer would be copied whole whenever it grows after a partial send."""
         self._is_backed_up = self._system.Event()
+        """Wakes the writing task when the socket has not taken all output."""
 
     def send(self, data: bytes) -> None:
         """Send what the socket takes now, and leave the rest to the writing task."""
@@ -76,6 +79,7 @@ class _Connection:
             nursery.cancel_scope.cancel()
 
     async def _read(self, sock: socket.socket) -> None:
+        """Pass all input to the link, until EOF."""
         while True:
             await self._system.wait_readable(sock)
             with suppress(BlockingIOError):
@@ -85,6 +89,7 @@ class _Connection:
                 self._on_event()
 
     async def _write(self, sock: socket.socket) -> None:
+        """Send the backed-up output whenever the socket has room. Runs until it is cancelled."""
         while True:
             await self._is_backed_up.wait()
             while self._unsent:
@@ -108,14 +113,20 @@ class PeerTaskDriver:
     ) -> None:
         self._system = system
         assert server.slot_migrations is not None and server.shard_queries is not None
-        self._server, self._migrations, self._queries = server, server.slot_migrations, server.shard_queries
-        self._finish_turn, self._nursery = finish_turn, nursery
-        self._certificates, self._appender = certificates, appender
+        self._server = server
+        self._migrations = server.slot_migrations
+        self._queries = server.shard_queries
+        self._finish_turn = finish_turn
+        self._nursery = nursery
+        self._certificates = certificates
+        self._appender = appender
         self._connections: dict[int, _Connection] = {}
+        """By the ID of the link."""
         self._is_due = self._system.Event()
         nursery.start_soon(self._run)
 
     def perform(self, effect: PeerTaskEffect) -> None:
+        """Perform one effect. One for a link that has been closed meanwhile is ignored."""
         match effect:
             case AdvancePeerTasks():
                 self._wake()
@@ -135,6 +146,7 @@ class PeerTaskDriver:
         self._is_due.set()
 
     async def _run(self) -> None:
+        """Advance all three kinds of task, then sleep until the earliest is due or an event arrives."""
         while True:
             self._finish_turn()  # a step relies on all earlier effects
             self._is_due = self._system.Event()
@@ -150,11 +162,13 @@ class PeerTaskDriver:
                 await self._is_due.wait()
 
     async def _fsync_aof(self) -> None:
+        """Fsync the AOF's current file in a thread, then wake the tasks that wait for that."""
         if (increment := self._appender.increment) is not None:
             await self._appender.sync_in_background(increment)
             self._wake()
 
     async def _connect(self, connection: _Connection, effect: OpenPeerLink) -> None:
+        """Dial a peer and serve the connection. Tell the link why it ended, unless it was cancelled."""
         source_ip = self._server.config.bind_source_addr
         with connection.scope:
             try:

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 
 import trio
 
+from shoal.cluster.events import AboutToStop
 from shoal.node.resp.replies import OK, CommandError
 from shoal.node.runtime.system import SYSTEM
 from shoal.node.server.commands.handover import Handover, begin_handover, owns_slots
@@ -28,6 +29,8 @@ ONLY_COPY = "The AOF lacks acknowledged writes ({fault}), and no healthy node is
 ONLY_COPY_ADVICE = "Repair the disk or add a replica. SHUTDOWN FORCE exits without those writes."
 PROXY_WAIT_MS = 3000
 """A forwarded write takes a round trip, unless its primary hangs."""
+ELECTION_WAIT_MS = 2000
+"""After that, nodes.conf records that a silent candidate may have won."""
 
 
 class _Stage(Enum):
@@ -42,7 +45,7 @@ class _Stage(Enum):
     AOF = auto()
     SNAPSHOT = auto()
     ELECTION = auto()
-    """Last, because the node votes until it exits."""
+    """Last, because the node votes until then."""
 
 
 class ShutdownSequence:
@@ -80,7 +83,9 @@ class ShutdownSequence:
         self._handover: Handover | None = None
         self._proxy_until_ms = 0
         self._replicas_until_ms = 0
+        self._elections_until_ms = 0
         self._waiting: list[Session] = []
+        """The clients that are blocked in SHUTDOWN. They get a reply only if it fails or is aborted."""
 
     @property
     def has_begun(self) -> bool:
@@ -140,18 +145,20 @@ class ShutdownSequence:
         script needs SCRIPT KILL or SHUTDOWN NOSAVE.
         """
         if self._signaled is not None and not self._waits_for_script(self._signaled):
-            request, self._signaled = self._signaled, None
+            request = self._signaled
+            self._signaled = None
             self.begin(request)
         elif self._request is not None:
             self._advance(self._request)
 
     def _waits_for_script(self, request: Shutdown) -> bool:
+        """Whether the shutdown needs a snapshot or a first AOF, which a running script prevents."""
         lacks_aof = self.server.aof.state is AofMode.WAITING and request.save is not False
         needs_snapshot = self._should_save(request) or (lacks_aof and not self.server.loading)
         return needs_snapshot and not self.server.rdb.can_snapshot
 
     def abort(self, session: Session) -> None:
-        """SHUTDOWN ABORT."""
+        """Cancel the scheduled or running shutdown for SHUTDOWN ABORT, and reply to `session`."""
         if not self.has_begun:
             self.server.blocked.end_wait(session, CommandError("ERR No shutdown in progress."))
             return
@@ -175,9 +182,13 @@ class ShutdownSequence:
             self.snapshots.abort()
             self._end_final_save(request, is_saved=False)
         elif self._stage is _Stage.ELECTION:
-            self._stop_after_election()
+            self._await_elections()
 
     def _await_handover(self, request: Shutdown) -> None:
+        """Go on to IN_FLIGHT once the handover, if there is one, has succeeded or failed.
+
+        With SAFE, the shutdown fails instead if the node still owns slots, unless it has FORCE.
+        """
         server = self.server
         if (handover := self._handover) is not None:
             if not handover.is_over(server) or self._waits_for_script(request):
@@ -196,14 +207,14 @@ class ShutdownSequence:
             self.log.notice("Waiting for MIGRATE to end before shutting down.")
 
     def _await_in_flight(self, request: Shutdown) -> None:
-        """Pause writes once no forwarded write and no key is in flight."""
+        """Go on to REPLICAS, which pauses writes, once no forwarded write and no key is in flight."""
         server = self.server
         has_time = server.keyspace.steady_ms < self._proxy_until_ms
         awaits_proxy = has_time and server.obligations.owes_proxy_replies
         if (awaits_proxy or server.obligations.owes_deletions) and not request.abandons_migrations:
             return
         if self._waits_for_script(request):
-            return  # it has waited for the same keys
+            return  # the script has waited for the same keys
         if server.durable is not None:
             server.durable.mark_writes()
         seconds = 0 if request.now else server.config.shutdown_timeout
@@ -213,6 +224,11 @@ class ShutdownSequence:
             self.log.notice(f"Waiting up to {seconds} seconds for replicas before shutting down.")
 
     def _await_replicas(self, request: Shutdown) -> None:
+        """Pause writes, and go on to AOF once the replicas have caught up or their time is over.
+
+        It also waits until the sources of MIGRATE have been sent the replies for the keys that are stored
+        here.
+        """
         server = self.server
         has_time = not request.now and server.keyspace.steady_ms < self._replicas_until_ms
         if has_time and server.obligations.owes_replicas:
@@ -229,15 +245,19 @@ class ShutdownSequence:
             self.log.notice("Writing the initial AOF before exiting.")
 
     def _await_aof(self, request: Shutdown) -> None:
+        """Wait for the first rewrite of the AOF, unless forced. Then save the final snapshot, or skip it."""
         if self.server.obligations.owes_aof and not request.force:
             self.snapshots.abort()  # the rewrite would wait for it
         elif self._should_save(request):
             self._save_final(request)
         elif self._check_other_copy(request):
-            self._stop_after_election()
+            self._stop_after_elections()
 
     def _check_other_copy(self, request: Shutdown) -> bool:
-        """Cancel the shutdown and return False if it would lose writes. FORCE and NOSAVE accept the loss."""
+        """Flush the AOF, and return whether the node may exit without losing acknowledged writes.
+
+        If they exist only in this node's memory, the shutdown is cancelled. FORCE and NOSAVE accept the loss.
+        """
         self._sync_aof()
         fault = self.server.obligations.why_only_in_memory()
         if not fault:
@@ -249,9 +269,19 @@ class ShutdownSequence:
         self._fail(f"{problem} Can't exit. {ONLY_COPY_ADVICE}", f"{FAILED} {problem} {ONLY_COPY_ADVICE}")
         return False
 
-    def _stop_after_election(self) -> None:
+    def _stop_after_elections(self) -> None:
+        """Enter the last stage: ask the candidates of any open elections for their results, then stop."""
+        server = self.server
         self._stage = _Stage.ELECTION
-        if not self.server.obligations.owes_election_result:
+        self._elections_until_ms = server.keyspace.steady_ms + ELECTION_WAIT_MS
+        if server.cluster is not None and server.obligations.owes_election_result:
+            server.cluster.step(AboutToStop(ELECTION_WAIT_MS))
+        self._await_elections()
+
+    def _await_elections(self) -> None:
+        """Stop the node once no election is open, or the time for that is over."""
+        has_time = self.server.keyspace.steady_ms < self._elections_until_ms
+        if not (has_time and self.server.obligations.owes_election_result):
             self.stop()
 
     def stop(self) -> None:
@@ -289,15 +319,17 @@ class ShutdownSequence:
         self._start(run)
 
     def _end_final_save(self, request: Shutdown, *, is_saved: bool) -> None:
+        """Go on to the last stage after the final snapshot. If that has failed, only FORCE exits."""
         if not (is_saved or request.force):
             self._fail("Error trying to save the DB, can't exit.")
         elif self.server.obligations.owes_aof and not request.force:
             self._stage = _Stage.AOF  # CONFIG SET has enabled it meanwhile
         elif self._check_other_copy(request):
             self.server.rdb.has_final_snapshot = is_saved
-            self._stop_after_election()
+            self._stop_after_elections()
 
     def _fail(self, reason: str, error: str = FAILED) -> None:
+        """Log `reason` and cancel the shutdown. The waiting clients get `error`."""
         self.log.warning(reason)
         self.log.warning("Errors trying to shut down the server. Check the logs for more information.")
         self._cancel(error)
@@ -308,13 +340,15 @@ class ShutdownSequence:
         self.server.rdb.has_final_snapshot = False
         self.server.pause.shutdown_is_pending = False
         self.server.pause.shutdown_until_ms = 0
-        waiting, self._waiting = self._waiting, []
+        waiting = self._waiting
+        self._waiting = []
         for session in waiting:
             if session.blocked is not None:
                 self.server.blocked.end_wait(session, CommandError(error))
         self.server.blocked.resume_paused()
 
     def _log_replica_lag(self) -> None:
+        """Log each replica that lacks writes, and how many are in sync."""
         server = self.server
         replicas = server.obligations.replicas()
         if not replicas:

@@ -89,8 +89,8 @@ def serve(config: Config) -> int:
         return 1
     try:
         log.check()
-        if config.renamed_commands:
-            CommandTable(config.renamed_commands)  # checked here because plug-ins add commands
+        if config.renamed_commands:  # checked here because plug-ins add commands
+            CommandTable(config.renamed_commands, emulates=bool(config.emulate))
     except OSError as error:
         print(f"Can't open the log file '{config.logfile}': {error.strerror}", file=sys.stderr)
         return 1
@@ -127,7 +127,8 @@ def _run(config: Config, log: Log, cleanup: ExitStack, pidfile_path: str) -> int
     title.set_title(config)
     tune_collector()
     stop = server.context.stop = FatalErrors(log, node.append_only.appender.write_postponed).stop
-    status, main = 1, partial(node.run, sockets, certificates, saved)
+    status = 1
+    main = partial(node.run, sockets, certificates, saved)
     try:
         status = trio.run(run_main_task, stop, main, strict_exception_groups=True)
     except* (MemoryError, trio.TrioInternalError) as failures:
@@ -163,6 +164,7 @@ def _create_runtime(server: Server, log: Log) -> tuple[NodeRuntime, SavedConfig 
 
 
 def _log_start(config: Config, log: Log) -> None:
+    """Log the banner, and warn of a slow or untested Python and of directives without effect."""
     log.notice("oO0OoO0OoO0Oo Shoal is starting oO0OoO0OoO0Oo")
     log.notice(f"Shoal version={__version__}, bits=64, pid={os.getpid()}, just started")
     log.notice(f"Compatible with Redis version={REDIS_VERSION}")
@@ -198,7 +200,7 @@ def refuse_to_start(log: Log, error: BaseException) -> None:
 
 
 def build_server(config: Config, log: Log) -> Server:
-    """A server with this process's clock and entropy."""
+    """Create a server with this process's clock, entropy, host and crash report."""
     server = Server(
         config,
         Random(secrets.randbits(128)),

@@ -87,14 +87,14 @@ class System:
     # --- the process -------------------------------------------------------------------------------
 
     def boot_id(self) -> str:
-        """Changes whenever the machine restarts. Empty where the system does not tell."""
+        """Return an ID that changes whenever the machine restarts. Empty where the system has none."""
         try:
             return Path("/proc/sys/kernel/random/boot_id").read_text(encoding="ascii").strip()
         except OSError:
             return ""
 
     def mount_id(self, directory: Path) -> str:
-        """Changes whenever a directory's file system is mounted again. Empty where the system does not tell.
+        """Return an ID that changes whenever a directory's file system is mounted again, or else "".
 
         Linux gives each mounted ext4 or XFS an entry in sysfs, whose inode number it never reuses. The
         number in /proc/self/mountinfo would not do: it is reused, and differs in each container.

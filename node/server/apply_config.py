@@ -58,7 +58,7 @@ _COMMAND_LOGS = (
 def register_data_hooks(
     context: ServerContext, stream: ReplicationStream, eviction: Eviction, aof: AofState
 ) -> None:
-    """The directives for storing, evicting, replicating and persisting data."""
+    """Register the hooks of the directives for storing, evicting, replicating and persisting data."""
     hooks: Hooks = [
         (["cluster-seeds", "cluster-layout", "cluster-secret"], lambda: check_self_managing(context.config)),
         (["repl-backlog-size"], stream.resize_backlog),
@@ -82,7 +82,7 @@ def register_client_hooks(
     pubsub: PubSub,
     tracking: Tracking,
 ) -> None:
-    """The directives for authenticating, limiting and notifying clients."""
+    """Register the hooks of the directives for authenticating, limiting and notifying clients."""
     hooks: Hooks = [
         (["requirepass"], lambda: acl.set_default_password(context.config.requirepass)),
         (["proto-max-bulk-len", "client-query-buffer-limit"], lambda: _apply_input_limits(context)),
@@ -95,7 +95,7 @@ def register_client_hooks(
 
 
 def register_monitoring_hooks(context: ServerContext, command_logs: CommandLogs, timer: CommandTimer) -> None:
-    """The directives of the command logs and the latency monitor."""
+    """Register the hooks of the directives for the command logs and the latency monitor."""
     hooks: Hooks = [
         (_COMMAND_LOGS, command_logs.apply_config),
         (_COMMAND_LOGS, timer.apply_config),
@@ -122,6 +122,7 @@ def _apply_stream_nodes(context: ServerContext) -> None:
 
 
 def _apply_stream_producers(context: ServerContext) -> None:
+    """Apply the default duration and size of the IDs that a stream remembers for idempotent XADD."""
     config = context.config
     context.encoding_limits.stream_producers = config.stream_idmp_duration, config.stream_idmp_maxsize
 
@@ -136,8 +137,12 @@ def _apply_lazy_flush(context: ServerContext) -> None:
 
 
 def _apply_rdb_formats(context: ServerContext) -> None:
-    """Data for Valkey 9 is never padded, because Valkey 9.1 refuses that form."""
-    keyspace, config = context.keyspace, context.config
+    """Choose the RDB encodings of expiring hash fields and of listpacks.
+
+    Data for Valkey 9 is never padded, because Valkey 9.1 refuses that form.
+    """
+    keyspace = context.keyspace
+    config = context.config
     keyspace.saves_for_valkey = config.rdb_field_expiry_format == "valkey"
     keyspace.pads_listpacks = config.rdb_listpack_format == "padded" and not keyspace.saves_for_valkey
 

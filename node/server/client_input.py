@@ -35,7 +35,7 @@ LEFT_OVER_NS = 5_000_000
 
 TURNS_PER_ROUND = 32
 """The left-over commands of unauthenticated clients are spread over up to this many turns, one command each.
-So a flood from strangers keeps turns short.
+So a flood of such clients keeps turns short.
 """
 
 
@@ -52,7 +52,8 @@ class ClientInput:
         scripts: Scripts,
         pop_log: PopLog,
     ) -> None:
-        self._context, self._dispatcher = context, dispatcher
+        self._context = context
+        self._dispatcher = dispatcher
         self.execute_share: Callable[[Session, deque[Arguments]], None] = dispatcher.execute_share
         """On a compiled node, `NativeInput.execute_share`."""
         self._client_limits = client_limits
@@ -86,7 +87,10 @@ class ClientInput:
             self.receive(session, data)
 
     def unchecked_sizes(self) -> tuple[int, int]:
-        """The most output and the most input for which no limit or log needs to see a client's commands."""
+        """Return the most output and input, in bytes, for which no limit or log needs to see a client.
+
+        Below these sizes, the compiled loop runs a client's commands without calling Python.
+        """
         input_bytes = min(self._command_logs.request_bytes - 1, LARGE_READ_BYTES)
         if self._client_eviction.limit:
             unmeasured = self._client_eviction.unmeasured_bytes
@@ -100,10 +104,17 @@ class ClientInput:
             self._client_eviction.enforce()
 
     def keep(self, session: Session, rest: bytes, *, must_wait: bool) -> None:
-        """Take what the compiled loop has left of a read. If it stopped only to be measured, go on."""
+        """Parse the `rest` of a read that the compiled loop has not run, and run it or schedule it.
+
+        `must_wait` means that the loop has ended the client's share of the turn. The client goes on all the
+        same if it is not blocked, and its output has only grown enough to be measured for
+        `maxmemory-clients`.
+        """
         self._parse(session, rest)
-        has_credit = self.unchecked_sizes()[0] < session.out_bytes <= self._client_limits.credit_bytes
-        if must_wait and (session.blocked is not None or not has_credit):
+        only_needs_measuring = (
+            self.unchecked_sizes()[0] < session.out_bytes <= self._client_limits.credit_bytes
+        )
+        if must_wait and (session.blocked is not None or not only_needs_measuring):
             self._client_limits.check_output(session)
             self._after_share(session)
         else:
@@ -122,9 +133,8 @@ class ClientInput:
             if session.debugs_scripts:
                 self._scripts.debugger_input(session)
             return True
-        if session.out_bytes > self._client_limits.credit_bytes and not self._client_limits.may_continue(
-            session
-        ):
+        has_much_output = session.out_bytes > self._client_limits.credit_bytes
+        if has_much_output and not self._client_limits.may_continue(session):
             session.read_ahead += data
             self._context.run_later(session)
             return True
@@ -135,12 +145,13 @@ class ClientInput:
         self.busy = set(self._context.runnable)
         clock_ns = self._context.clock_ns
         until_ns = clock_ns() + LEFT_OVER_NS
-        strangers_left = 1 + len(self.busy) // TURNS_PER_ROUND
+        unauthenticated_quota = 1 + len(self.busy) // TURNS_PER_ROUND
         for _ in range(len(self._context.runnable)):
             session = self._context.runnable.popitem(last=False)[0]
             self.run_pending(session)
-            strangers_left -= session.parser.restricted
-            if not strangers_left or clock_ns() > until_ns:
+            # Only the parser of an unauthenticated client is restricted.
+            unauthenticated_quota -= session.parser.restricted
+            if not unauthenticated_quota or clock_ns() > until_ns:
                 return
 
     def run_pending(self, session: Session) -> None:
@@ -158,9 +169,13 @@ class ClientInput:
             self._client_eviction.touched.add(session)
         if _should_parse_more(session):
             self._parse(session, _next_part(session))
-        self._run_share(session)
+        if session.pending:
+            self._run_share(session)
+        else:
+            self._after_share(session)
 
     def _parse(self, session: Session, data: bytes) -> None:
+        """Add the commands that `data` completes to `pending`, and log the large ones in the command log."""
         parser = session.parser
         length = len(data) if parser.at_boundary else len(data) + parser.buffered
         commands = parser.feed(data)
@@ -169,15 +184,17 @@ class ClientInput:
         session.pending.extend(commands)
 
     def _run_share(self, session: Session) -> None:
+        """Run up to one turn's share of the pending commands. Those that did not run stay at the front."""
         share = session.pending
         if len(share) <= COMMANDS_PER_CLIENT_PER_TURN:
             session.pending = deque()
         else:
             share = deque(session.pending.popleft() for _ in range(COMMANDS_PER_CLIENT_PER_TURN))
-        count, out_bytes = len(share), session.out_bytes
+        count = len(share)
+        out_bytes = session.out_bytes
         self.execute_share(session, share)
         session.pending.extendleft(reversed(share))
-        if session.proxy_id:
+        if session.proxy_id:  # another node's proxy: apply flow control to its replies
             limit_burst(session, count - len(share), session.out_bytes - out_bytes)
         self._after_share(session)
 

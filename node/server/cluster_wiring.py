@@ -28,9 +28,10 @@ from shoal.node.server.state.context import ServerContext
 
 
 def recall_shard(context: ServerContext, saved: SavedConfig | None) -> None:
-    """Like a Sentinel that restarts, a node that loads names the primary that it knew last.
+    """Keep the view from nodes.conf, so that a single shard can answer as a Sentinel while it loads.
 
-    If that was the node itself, it cannot tell who has taken over.
+    Like a Sentinel that restarts, it names the primary that it knew last. If that was the node itself, it
+    cannot tell who has taken over, and keeps nothing.
     """
     if saved is not None and context.config.cluster_single_shard:
         view = restore_view(saved, context.keyspace.steady_ms)
@@ -68,6 +69,7 @@ def join_cluster(
     _apply_durable_mode(server)
     server.cluster.on_durable_mode_changed = partial(_apply_durable_mode, server)
     if machine.view.myself.is_primary and not server.replication.is_restart_clean:
+        # After a crash, the last records about the keys that MIGRATE has sent may be lost.
         if machine.is_durable:
             server.doubt_log.doubt_sent_keys()
         else:
@@ -89,6 +91,7 @@ def _with_imports(saved: SavedConfig, imports: list[Handoff], now_ms: int) -> Sa
 
 
 def _apply_durable_mode(server: Server) -> None:
+    """Create or remove `server.durable`, so that it exists exactly while the cluster is in durable mode."""
     assert server.cluster is not None
     if server.cluster.machine.is_durable and server.durable is None:
         server.durable = DurableMode(
@@ -100,6 +103,7 @@ def _apply_durable_mode(server: Server) -> None:
 
 
 def _create_slot_migrations(server: Server, cluster: ClusterMode) -> None:
+    """Create slot migration, and the parts that share its links to other nodes, and connect them."""
     context = server.context
     propagation = server.propagation
     journal = Journal(context, cluster, propagation, server.aof, server.replication.loaded_handoffs)

@@ -12,6 +12,7 @@ from shoal.node.resp.parser import Arguments
 from shoal.node.resp.replies import NO_REPLY, QUEUED, CommandError, Reply
 from shoal.node.server.clients import nacks
 from shoal.node.server.clients.client_limits import ClientLimits
+from shoal.node.server.emulation.emulation import Attempt
 from shoal.node.server.gate_checks import GateChecks
 from shoal.node.server.monitoring.command_timing import SHARE_NS
 from shoal.node.server.runner import CommandRunner
@@ -41,10 +42,12 @@ class Dispatcher:
         suspension: Suspension,
     ) -> None:
         self._context = context
-        self.table, self.entries = table, table.entries
+        self.table = table
+        self.entries = table.entries
         self._checks = checks
         self._runner = runner
-        self._tracking, self._pubsub = runner.replies.tracking, runner.replies.pubsub
+        self._tracking = runner.replies.tracking
+        self._pubsub = runner.replies.pubsub
         self._client_limits = client_limits
         self._suspension = suspension
         runner.plug_ins.guard(table.all_entries)
@@ -66,7 +69,8 @@ class Dispatcher:
     def execute_share(self, session: Session, waiting: deque[Arguments]) -> None:
         """Run and remove commands until the client blocks or has had its share of the turn."""
         clock_ns = self._runner.timer.clock_ns
-        began_ns, budget = clock_ns(), self._client_limits.output_budget(session)
+        began_ns = clock_ns()
+        budget = self._client_limits.output_budget(session)
         while waiting and not session.closing:
             self.execute(session, waiting.popleft())
             if session.out_bytes > budget:
@@ -83,6 +87,10 @@ class Dispatcher:
             self.execute_here(session, argv)
 
     def execute_here(self, session: Session, argv: Arguments) -> None:
+        """Look up a command, check it, run or queue it, and send the reply. This ignores `session.divert`.
+
+        A client whose unknown command looks like an HTTP request is disconnected without a reply.
+        """
         entry: CommandEntry | None = None
         try:
             entry = self.table.find(argv)
@@ -100,6 +108,10 @@ class Dispatcher:
         self._runner.finish(session, entry, argv, reply)
 
     def _check_and_run(self, session: Session, entry: CommandEntry, argv: Arguments) -> Reply:
+        """Pass a command through the gates, then queue it inside MULTI or run it.
+
+        Returns NO_REPLY if a gate has blocked or disconnected the client. Raises CommandError if one refuses.
+        """
         flags = self._checks.check(session, entry, argv)
         if flags is None:
             return NO_REPLY
@@ -109,6 +121,7 @@ class Dispatcher:
         return self._runner.run(session, entry, argv)
 
     def queue(self, session: Session, entry: CommandEntry, argv: Arguments, flags: int) -> Reply:
+        """Add a command to the client's transaction. Disconnect the client if that grows too large."""
         transaction = session.transaction
         assert transaction is not None
         transaction.queue(entry, argv, flags)
@@ -120,10 +133,17 @@ class Dispatcher:
     def refuse(
         self, session: Session, entry: CommandEntry | None, argv: Arguments, error: CommandError
     ) -> Reply:
+        """Count a command that was rejected before it ran, fail its transaction, and return the reply.
+
+        `entry` is None if the lookup failed: the name is unknown or the arity is wrong. An emulated server
+        may word that error differently. On a proxy's link, a retryable error becomes a NACK
+        (`clients/nacks.py`).
+        """
         emulation = self._context.gates.emulation
         if entry is None and emulation is not None and session.is_application:
-            error = emulation.lookup_error(argv, is_known=self.table.has_name(argv[0])) or error
-        if entry is not None and error.text != nacks.HELD:
+            is_known = self.table.has_name(argv[0])
+            error = emulation.lookup_error(Attempt(session, argv), is_known=is_known) or error
+        if entry is not None and error.text != nacks.HELD:  # the proxy sends a held command again
             entry.rejected_calls += 1
         if (interceptor := self._context.gates.interceptor) is not None:
             interceptor.refused(session, entry, argv, error.text)

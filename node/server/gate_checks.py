@@ -1,4 +1,11 @@
-"""Takes a client's command through the closed gates of `gate_table.py`, and has the longer rules."""
+"""Takes a client's command through the checks of `gate_table.py`, and implements the longer ones.
+
+A *gate* is a row of that table. It is *closed* if it applies to this command, to this client and to the
+server's present state. Sets of gates are bit masks in which the first row has the lowest bit.
+
+A *link* is a connection on which another node's proxy forwards the commands of its plain port. The clients of
+that port take the cluster for a standalone server.
+"""
 
 from __future__ import annotations
 
@@ -21,6 +28,7 @@ from shoal.node.server.cluster.single_shard.command_check import admit
 from shoal.node.server.cluster.single_shard.sentinel_view import SentinelView
 from shoal.node.server.durable.command_check import check_durable, is_frozen_read
 from shoal.node.server.durable.outage_check import timeout_of, waits_for_outage
+from shoal.node.server.emulation.emulation import Attempt
 from shoal.node.server.jobs.eviction import Eviction
 from shoal.node.server.scripting.scripts import Scripts
 from shoal.node.server.state.client_state import Blocked, BlockReason
@@ -35,8 +43,10 @@ LOADING = "LOADING Redis is loading the dataset in memory"
 NOT_CAUGHT_UP = "CLUSTERDOWN This node has not caught up with the shared state"
 LOGINS = frozenset({"AUTH", "HELLO"})
 
-_WRITE, _MAY_WRITE = int(Flag.WRITE), int(Flag.WRITE | Flag.MAY_REPLICATE)
-"""Ints are faster to test than enum members."""
+# Ints are faster to test than enum members.
+_WRITE = int(Flag.WRITE)
+_MAY_WRITE = int(Flag.WRITE | Flag.MAY_REPLICATE)
+_ASKING = int(Flag.ASKING)
 
 
 class GateChecks:
@@ -51,45 +61,61 @@ class GateChecks:
         tracking: Tracking,
         blocked: BlockedClients,
     ) -> None:
-        self._context, self._gates, self._acl, self._scripts = context, context.gates, acl, scripts
-        self._eviction, self._tracking, self._blocked = eviction, tracking, blocked
+        self._context = context
+        self._gates = context.gates
+        self._acl = acl
+        self._scripts = scripts
+        self._eviction = eviction
+        self._tracking = tracking
+        self._blocked = blocked
         self._postponed = PostponedCommands(context, blocked)
         self._refusing = context.gates.mask(lambda gate: gate.refusal)
+        """The gates that have an error or a rule. The others only keep a command out of compiled code."""
         self._proxy_in_python = context.gates.mask(lambda gate: gate.on_proxy and not gate.is_compiled)
+        """The gates that a proxy checks, and that compiled code does not implement."""
 
     def check(self, session: Session, entry: CommandEntry, argv: Arguments) -> int | None:
         """Raise CommandError at the first gate that refuses a command, or return None if one holds it.
 
         Otherwise returns the flags of the command or of its script.
         """
-        gates, flags = self._gates, entry.flag_bits
+        gates = self._gates
+        flags = entry.flag_bits
         if entry.script_at:
             flags = int(self._scripts.flags_of_call(entry, argv))
-        ahead = gates.closing(entry, flags)
+        candidates = gates.closing(entry, flags)
         if entry.spec.name == "EXEC":
-            if len(argv) > 1:  # its conditions read keys
-                ahead = gates.closing(entry, flags & ~int(Flag.LOADING | Flag.STALE))
+            if len(argv) > 1:  # its conditions read keys, so it must not run on stale or loading data
+                candidates = gates.closing(entry, flags & ~int(Flag.LOADING | Flag.STALE))
             if session.transaction is not None:
-                ahead |= gates.closing_queued(session.transaction)
+                candidates |= gates.closing_queued(session.transaction)
                 flags |= session.transaction.flags_of_any & _MAY_WRITE
-        return flags if self._passes(session, entry, argv, flags, ahead & self._refusing) else None
+        return flags if self._passes(session, entry, argv, flags, candidates & self._refusing) else None
 
     def admits_on_proxy(self, session: Session, entry: CommandEntry, argv: Arguments) -> bool:
-        """`admits` for a plain client."""
-        gates, flags = self._gates, entry.flag_bits
-        ahead = gates.of_proxy & self._refusing & gates.closed_for(session) & gates.closing(entry, flags)
-        return not ahead or self._passes(session, entry, argv, flags, ahead)
+        """Like `admits`, for a client of the plain port. The owner of the slot checks the other gates."""
+        gates = self._gates
+        flags = entry.flag_bits
+        candidates = gates.of_proxy & self._refusing & gates.closed_for(session) & gates.closing(entry, flags)
+        return not candidates or self._passes(session, entry, argv, flags, candidates)
 
     def proxy_needs_python(self, session: Session) -> bool:
         """Whether a gate keeps the compiled loop from forwarding this plain client's commands."""
         return bool(self._proxy_in_python & self._gates.closed_for(session) & self._gates.closed_now())
 
-    def _passes(self, session: Session, entry: CommandEntry, argv: Arguments, flags: int, ahead: int) -> bool:
+    def _passes(
+        self, session: Session, entry: CommandEntry, argv: Arguments, flags: int, remaining: int
+    ) -> bool:
+        """Apply the closed gates in the mask `remaining`, in table order. Returns whether all were passed.
+
+        A gate raises CommandError to refuse the command. Its rule returns True if it has blocked or
+        disconnected the client.
+        """
         gates = self._gates
         # A rule can close a later gate, as eviction does.
-        while closed := ahead & gates.closed_now() & gates.closed_for(session):
-            first = closed & -closed
-            ahead &= -2 * first
+        while closed := remaining & gates.closed_now() & gates.closed_for(session):
+            first = closed & -closed  # the lowest bit that is set
+            remaining &= -2 * first  # keep only the higher bits, which are the later gates
             refusal = gates.table[first.bit_length() - 1].refusal
             if isinstance(refusal, str):
                 raise CommandError(refusal.format(gates=gates))
@@ -102,22 +128,31 @@ class GateChecks:
         """`check` for a command that is not queued. Returns whether it may run now."""
         return self.check(session, entry, argv) is not None
 
-    # --- the rules. For EXEC, `flags` also say whether a queued command writes. ----------------------
+    # --- the rules ---------------------------------------------------------------------------------
+    # A rule raises CommandError to refuse a command, or returns True if it has blocked or disconnected the
+    # client. For EXEC, `flags` also say whether a queued command writes.
 
     def check_emulated_name(self, session: Session, entry: CommandEntry, argv: Arguments, flags: int) -> None:
-        """A link passes, because its proxy has checked the client's commands, and adds some of its own."""
+        """Refuse a command that the emulated server does not have.
+
+        A link passes, because its proxy has checked the client's commands, and adds some of its own.
+        """
         assert self._gates.emulation is not None
         if session.is_application and not session.is_link:
-            self._gates.emulation.check_name(entry.spec, argv)
+            self._gates.emulation.check_name(entry.spec, Attempt(session, argv))
 
     def check_emulated_options(
         self, session: Session, entry: CommandEntry, argv: Arguments, flags: int
     ) -> None:
-        """EXEC checks the options of a queued command when it runs that."""
+        """Refuse an option that the emulated server does not have.
+
+        EXEC checks the options of a queued command when it runs that. If an EVAL or FCALL is not checked
+        here, it is remembered, so that the refusal of a command in its script can name it.
+        """
         emulation = self._gates.emulation
         assert emulation is not None
         if session.is_application and not session.is_link and not _is_queued(session, entry):
-            emulation.check_options(entry.spec, argv)
+            emulation.check_options(entry.spec, Attempt(session, argv))
         elif entry.script_at:
             emulation.script_call = argv
 
@@ -125,10 +160,11 @@ class GateChecks:
         self._acl.check(session, entry.spec, argv)
 
     def check_database(self, session: Session, entry: CommandEntry, argv: Arguments, flags: int) -> None:
+        """Refuse a link's command that would reach another database, which may be on another shard."""
         check_stays_in(session.db.index, entry, argv, is_nested=session.transaction is not None)
 
     def check_scan(self, session: Session, entry: CommandEntry, argv: Arguments, flags: int) -> None:
-        """In database 0, the slot in the cursor must be served here with all its keys."""
+        """Refuse PLAIN-SCAN in database 0 unless the slot in its cursor is served here with all its keys."""
         gates = self._gates
         if gates.served is not None and not session.db.index:
             slot = parse_cursor(argv[1]) % SLOT_COUNT
@@ -136,10 +172,18 @@ class GateChecks:
                 raise CommandError(f"TRYAGAIN Slot {slot} is moving or down")
 
     def check_covered(self, session: Session, entry: CommandEntry, argv: Arguments, flags: int) -> None:
+        """Refuse PLAIN-KEYS or PLAIN-FLUSH unless this node has all keys of a slot that it asks for."""
         covered_slots(self._context, argv[1])
 
-    def hold_for_records(self, session: Session, entry: CommandEntry, argv: Arguments, flags: int) -> bool:
-        """The nodes' own login never waits. If all start at once, they need it to catch up."""
+    def hold_for_shared_state(
+        self, session: Session, entry: CommandEntry, argv: Arguments, flags: int
+    ) -> bool:
+        """Block a command or a login while this node catches up with the cluster's users and functions.
+
+        The wait ends at `shared_state_due_ms` at the latest. Before the node has joined its cluster, the
+        reply is LOADING. HELLO without a password passes, and so does a login with the nodes' own
+        password: if all nodes start at once, they need it to catch up.
+        """
         if entry.spec.name in LOGINS:
             passwords = own_credentials(self._context.config)[-1:]
             has_password = any(argument.upper() == b"AUTH" for argument in argv)
@@ -152,16 +196,23 @@ class GateChecks:
         return is_held
 
     def check_repair(self, session: Session, entry: CommandEntry, argv: Arguments, flags: int) -> None:
-        """A node may be unable to catch up until slots have an owner, or its outdated keys are gone.
+        """Refuse EXEC and FLUSHALL on a node that lacks the shared state, unless they may be a repair.
 
-        So a transaction without keys passes, and so does FLUSHALL on a node that was forgotten.
+        A node may be unable to catch up until slots have an owner, or its outdated keys are gone. So an EXEC
+        without conditions passes, and so does FLUSHALL on a forgotten node without slots. An earlier gate has
+        refused a transaction that uses keys.
         """
         cluster = self._context.cluster
-        is_out = cluster is not None and cluster.is_forgotten and not cluster.view.myself.slot_count
-        if not (len(argv) == 1 if entry.spec.name == "EXEC" else is_out):
+        is_forgotten = cluster is not None and cluster.is_forgotten and not cluster.view.myself.slot_count
+        is_repair = len(argv) == 1 if entry.spec.name == "EXEC" else is_forgotten
+        if not is_repair:
             raise CommandError(NOT_CAUGHT_UP)
 
     def hold_for_outage(self, session: Session, entry: CommandEntry, argv: Arguments, flags: int) -> bool:
+        """Postpone a command that the shard cannot serve or confirm at the moment.
+
+        A command for another node's slot is redirected instead. A blocking command keeps its timeout.
+        """
         if not waits_for_outage(self._context, session, entry, argv, may_write=bool(flags & _MAY_WRITE)):
             return False
         if self._gates.cannot_confirm:
@@ -173,7 +224,11 @@ class GateChecks:
         return True
 
     def redirect(self, session: Session, entry: CommandEntry, argv: Arguments, flags: int) -> bool:
-        """During FAILOVER, the target is no primary until it has agreed, and would send the client back."""
+        """Answer REDIRECT with the primary's address, for a client that has sent CLIENT CAPA REDIRECT.
+
+        During FAILOVER the command waits instead. The target is no primary until it has agreed, and would
+        send the client back.
+        """
         context = self._context
         if until_ms := self._gates.pause.failover_until_ms:
             self._blocked.block(session, Blocked(BlockReason.PAUSE, until_ms, argv))
@@ -186,10 +241,15 @@ class GateChecks:
             session.end_transaction()
         raise CommandError(f"REDIRECT {address[0]}:{address[1]}")
 
-    def turn_away(self, session: Session, entry: CommandEntry, argv: Arguments, flags: int) -> bool:
+    def check_single_shard(self, session: Session, entry: CommandEntry, argv: Arguments, flags: int) -> bool:
+        """Disconnect a client that has reached the wrong node of a single shard, so that it looks again.
+
+        Returns whether it did. A write on a replica may get READONLY instead.
+        """
         return not admit(self._context, session, entry, is_write=bool(flags & _WRITE))
 
     def check_durable(self, session: Session, entry: CommandEntry, argv: Arguments, flags: int) -> None:
+        """In durable mode: note whether the reply needs confirmation, and refuse data that is in doubt."""
         check_durable(self._gates, session, entry)
 
     def check_slot(
@@ -199,7 +259,8 @@ class GateChecks:
 
         A command that will wait for an outage gets no ASK: the deletion of its key may be unconfirmed.
         """
-        cluster, keys = self._context.cluster, keys_of(session.transaction, entry, argv)
+        cluster = self._context.cluster
+        keys = keys_of(session.transaction, entry, argv)
         home_slot = session.home_slot if entry.uses_database else None
         if cluster is None or (not keys and home_slot is None):
             return
@@ -208,14 +269,15 @@ class GateChecks:
             is_write=bool(flags & _WRITE),
             is_shard_pubsub=_names_only_shard_channels(session, entry, argv),
             is_migrate=entry.spec.name == "MIGRATE",
-            asking=session.asking or bool(entry.spec.flags & Flag.ASKING),
+            asking=session.asking or bool(entry.flag_bits & _ASKING),
             readonly=session.readonly,
             is_queued=session.transaction is not None and entry.spec.name != "EXEC",
             may_span_slots=self._gates.serves_any_slot and home_slot is None,
             home_slot=home_slot,
         )
         # A key that expires in flight is still ours: its copy could overwrite a write on the target.
-        database, in_flight = session.db, self._gates.migrating_keys
+        database = session.db
+        in_flight = self._gates.migrating_keys
         in_doubt = self._context.keys_in_doubt
         decision = route(
             request,
@@ -231,11 +293,13 @@ class GateChecks:
             self._context.statistics.cross_slot_calls[entry.spec.full_name] += 1
 
     def make_room(self, session: Session, entry: CommandEntry, argv: Arguments, flags: int) -> None:
+        """Evict keys if the data exceeds `maxmemory`. The next gate refuses writes if that was not enough."""
         self._eviction.make_room()
         if session.tracker is not None and session.tracker.pending:
             self._tracking.send_pending(session.tracker)  # evictions precede this command's reply
 
     def check_subscriber(self, session: Session, entry: CommandEntry, argv: Arguments, flags: int) -> None:
+        """Refuse most commands of a RESP2 subscriber, which could not tell their replies from messages."""
         if session.resp == 2:
             check_runs_while_subscribed(entry.spec)
 
@@ -244,7 +308,7 @@ class GateChecks:
             raise CommandError(busy.busy_text)
 
     def hold_for_pause(self, session: Session, entry: CommandEntry, argv: Arguments, flags: int) -> bool:
-        """A pause also holds a command that MULTI would only queue."""
+        """Block a command for as long as a pause applies to it, even if MULTI would only queue it."""
         pause = self._gates.pause
         if is_held := pause.holds(is_write=bool(flags & _MAY_WRITE) or is_frozen_read(self._gates, entry)):
             self._blocked.block(session, Blocked(BlockReason.PAUSE, pause.until_ms, argv))
@@ -256,10 +320,11 @@ class GateChecks:
         return True
 
     def hold_on_proxy(self, session: Session, entry: CommandEntry, argv: Arguments, flags: int) -> bool:
-        """Hold a client of the plain port, but no other whose commands are diverted."""
+        """Hold a client of the plain port during a shutdown. Other clients with a `divert` pass."""
         return session.is_on_plain_port and self.hold_until_resumed(session, entry, argv, flags)
 
     def hold_leaving(self, session: Session, entry: CommandEntry, argv: Arguments, flags: int) -> bool:
+        """Block a command that may use keys which MIGRATE or a slot handoff is moving to another node."""
         if _is_queued(session, entry):
             return False
         if wait := wait_of(self._gates, session, entry, argv, may_write=bool(flags & _MAY_WRITE)):
@@ -267,11 +332,12 @@ class GateChecks:
         return wait is not None
 
     def intercept(self, session: Session, entry: CommandEntry, argv: Arguments, flags: int) -> bool:
+        """Show the command to a test's fault injector, which may fail it, hold it or let it pass."""
         assert self._gates.interceptor is not None
         return self._gates.interceptor.intercept(session, entry, argv, flags)
 
     def request_marker(self, session: Session, entry: CommandEntry, argv: Arguments, flags: int) -> None:
-        """Make this turn end with a marker.
+        """In durable mode, end this turn with a marker in the replication stream, for replicas to confirm.
 
         How it arises: a primary has been replaced and does not know it yet. A DEL finds no key there.
         Why it matters: nothing has changed, so no marker would hold the reply. But the shard has that key.

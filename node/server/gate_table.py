@@ -1,7 +1,8 @@
 """Every check before a command, in the order in which Redis's clients expect errors.
 
 Clients' commands, queued commands and scripts' commands all pass this table, in both builds. A replay does
-not. `Gate` explains the columns. Compiled code leaves a command to Python if any gate closes it.
+not. `Gate` explains the columns. Compiled code leaves a command to Python if any gate closes it,
+except for a write that names none of the keys in flight.
 A gate that keeps a node from serving takes its `when` from `conditions/table.py`, so that operators see it.
 """
 
@@ -21,7 +22,14 @@ from shoal.node.server.gate_checks import LOADING, LOGINS, NOT_CAUGHT_UP, GateCh
 from shoal.node.server.scripting.checks import ScriptChecks
 from shoal.node.server.state.client_state import ReplyMode
 from shoal.node.server.state.command_entry import SUBSCRIPTIONS, CommandEntry
-from shoal.node.server.state.gates import READ_ONLY_REPLICA, SAME, SHARED_IN_TRANSACTION, Gate, InScript
+from shoal.node.server.state.gates import (
+    READ_ONLY_REPLICA,
+    SAME,
+    SHARED_IN_TRANSACTION,
+    Gate,
+    InScript,
+    has_keys_in_flight,
+)
 
 
 def having(flags: Flag) -> Callable[[CommandEntry], object]:
@@ -37,7 +45,10 @@ def all_but(*names: str) -> Callable[[CommandEntry], object]:
 
 
 def until_first_write(start: str = SAME) -> InScript:
-    """A script that has written must finish."""
+    """Apply a gate to a script's commands only until its first write, because it must then finish.
+
+    `start` is the error for a script whose declared flags close the gate before it starts.
+    """
     return InScript(SAME, start, lambda run: not run.wrote, rank=4)
 
 
@@ -46,12 +57,15 @@ def depends_on_version(command: CommandEntry) -> bool:
     return bool(command.script_at) or varies(command.spec)
 
 
-ALL, WRITES, MAY_WRITE = all_but(), having(Flag.WRITE), having(Flag.WRITE | Flag.MAY_REPLICATE)
+ALL = all_but()
+WRITES = having(Flag.WRITE)
+MAY_WRITE = having(Flag.WRITE | Flag.MAY_REPLICATE)
 SHARED_CHANGES = frozenset(
     {"ACL|SETUSER", "ACL|DELUSER", "ACL|LOAD", "CLUSTER|CONFIG-SET"}
     | {"FUNCTION|LOAD", "FUNCTION|DELETE", "FUNCTION|FLUSH", "FUNCTION|RESTORE"}
 )
 REPAIRS = frozenset({"EXEC", "FLUSHALL"})
+"""The commands that an operator may need so that a node can catch up with the shared state."""
 
 OOM = "OOM command not allowed when used memory > 'maxmemory'."
 CANNOT_SAVE = (
@@ -59,9 +73,12 @@ CANNOT_SAVE = (
 )
 
 # The gates that compiled code knows by name
-MARKER_FOR_A_WRITE, MARKER_FOR_A_READ = "marker for a write", "marker for a read"
-REPLICA_NEEDS_PYTHON, SLOT = "replica needs Python", "slot"
+MARKER_FOR_A_WRITE = "marker for a write"
+MARKER_FOR_A_READ = "marker for a read"
+REPLICA_NEEDS_PYTHON = "replica needs Python"
+SLOT = "slot"
 
+# In `when`, `g` is the server's `Gates`. In `client`, `c` is the client's `ClientConditions`.
 # fmt: off
 GATES = (
     Gate("unknown to the emulated server", depends_on_version, GateChecks.check_emulated_name, on_proxy=True,
@@ -73,9 +90,9 @@ GATES = (
     Gate("shared change in a transaction", lambda command: command.spec.name in SHARED_CHANGES,
          SHARED_IN_TRANSACTION, when=lambda g: g.shares_state, client=lambda c: c.transaction, script=None),
     Gate("catching up", uses_data,
-         GateChecks.hold_for_records, when=lambda g: g.shared_state_due_ms, script=None),
+         GateChecks.hold_for_shared_state, when=lambda g: g.shared_state_due_ms, script=None),
     Gate("login while catching up", lambda command: command.spec.name in LOGINS,
-         GateChecks.hold_for_records, when=lambda g: g.shared_state_due_ms, script=None, on_proxy=True),
+         GateChecks.hold_for_shared_state, when=lambda g: g.shared_state_due_ms, script=None, on_proxy=True),
     Gate("ACL", ALL, GateChecks.check_acl, on_proxy=True,
          client=lambda c: c.restricted, script=InScript(ScriptChecks.check_acl, rank=2), is_compiled=True),
     Gate("another database", lambda command: command.spec.name in MAY_LEAVE_DATABASE,
@@ -93,12 +110,13 @@ GATES = (
          when=lambda g: g.redirects, client=lambda c: c.follows_redirects),
     Gate("redirected read", having(Flag.READONLY), GateChecks.redirect, script=None,
          when=lambda g: g.redirects, client=lambda c: c.follows_redirects and not c.readonly),
-    Gate("single shard is down", uses_keys, GateChecks.turn_away, script=None, client=lambda c: not c.is_link,
+    Gate("single shard is down", uses_keys, GateChecks.check_single_shard, script=None,
+         client=lambda c: not c.is_link,
          when=lambda g: g.serves_any_slot
                         and (not g.cluster_ok or g.durability_problem or g.lacks_durable_replicas)),
-    Gate("write on a single shard's replica", WRITES, GateChecks.turn_away,
+    Gate("write on a single shard's replica", WRITES, GateChecks.check_single_shard,
          when=lambda g: g.is_shard_replica, script=None),
-    Gate("first read on a single shard's replica", uses_keys, GateChecks.turn_away, script=None,
+    Gate("first read on a single shard's replica", uses_keys, GateChecks.check_single_shard, script=None,
          when=lambda g: g.is_shard_replica, client=lambda c: not (c.readonly and c.reads_replica)),
 
     # In durable mode, only the replies about data wait for confirmation.
@@ -178,7 +196,7 @@ GATES = (
          when=conditions.HANDOFF.when, script=None),
     Gate("keys in flight", lambda command: command.is_write or command.writes_any_key,
          GateChecks.hold_leaving,
-         when=lambda g: g.migrating_keys, script=None),
+         when=has_keys_in_flight, script=None),
 
     Gate("option of a newer server", depends_on_version, GateChecks.check_emulated_options, on_proxy=True,
          when=lambda g: g.emulation, script=InScript(ScriptChecks.check_emulated_options)),

@@ -14,7 +14,7 @@ successor catches up by itself, and the old primary keeps running.
 | The source of a MIGRATE | The reply for the keys that are stored here | The wait for replicas has one |
 | The replicas | All writes, also if that takes a full sync | `shutdown-timeout` |
 | The disk | An AOF with the whole dataset, if it is enabled | Its first rewrite succeeds or fails |
-| The cluster | A nodes.conf with the result of its last vote | An election takes moments |
+| The cluster | A nodes.conf with the result of each open election | After two seconds, it saves the doubt |
 
 Writes are paused after the second row, because the pause freezes the replication stream. Until then only new
 MIGRATEs and the proxy's writes wait, so two nodes that send keys to each other cannot deadlock.
@@ -115,12 +115,12 @@ class Obligations:
 
     @property
     def owes_election_result(self) -> bool:
-        """Whether this node has voted, and may yet learn that the primary was replaced.
+        """Whether a replica may yet replace its primary, with votes that it has already requested.
 
-        Without that, it could later form a majority with the replaced primary, whose writes would be lost.
+        Without the result, this node could not confirm that primary after its restart.
         """
         cluster = self._context.cluster
-        return cluster is not None and cluster.awaits_election_result(self._context.keyspace.steady_ms)
+        return cluster is not None and cluster.has_open_elections(self._context.keyspace.steady_ms)
 
     # --- to the disk -------------------------------------------------------------------------------
 

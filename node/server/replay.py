@@ -44,7 +44,9 @@ class Replay:
     ) -> None:
         self._keyspace = keyspace
         self.compiled: Callable[[Session, deque[Arguments]], tuple[int, list[CommandError]]] | None = None
+        """On a compiled node, the loop behind `apply_compiled`."""
         self.in_place: Callable[[Session, bytes, int], Applied] | None = None
+        """On a compiled node, the loop behind `apply_in_place`."""
         self._table = table
         self._runner = runner
         self.suspension = suspension
@@ -67,7 +69,10 @@ class Replay:
         return outcome
 
     def apply_in_place(self, session: Session, data: bytes, start: int) -> Applied:
-        """`apply_compiled` for unparsed input outside of a transaction. The caller answers the GETACK."""
+        """Like `apply_compiled`, but for the unparsed input from `data[start]` on, outside of a transaction.
+
+        The caller answers a REPLCONF GETACK that the result reports.
+        """
         if self.in_place is None or self._runner.monitors.sessions:
             return 0, [], None, 0
         applied = self.in_place(session, data, start)

@@ -53,8 +53,10 @@ class CommandRunner:
         self.replies = replies
         self.blocked_on_keys = blocked_on_keys
         self.monitors = monitors
-        self._keyspace, self._blocked = context.keyspace, blocked_on_keys.clients
-        self._tracking, self._pubsub = replies.tracking, replies.pubsub
+        self._keyspace = context.keyspace
+        self._blocked = blocked_on_keys.clients
+        self._tracking = replies.tracking
+        self._pubsub = replies.pubsub
         self.ready_keys = blocked_on_keys.ready
         self.plug_ins = PlugInCalls(context, propagation)
         self._metered: list[MeteredCall] = []
@@ -63,8 +65,9 @@ class CommandRunner:
     # --- calling a handler -------------------------------------------------------------------------
 
     def run(self, session: Session, entry: CommandEntry, argv: Arguments) -> Reply:
-        """`call` that also honors MONITOR and CLIENT NO-TOUCH."""
+        """Run a command with `call`, show it to MONITOR clients, and honor CLIENT NO-TOUCH."""
         monitors = self.monitors
+        # EVAL and FCALL are shown first, so that they precede the commands of their script.
         if entry.script_at and monitors.sessions:
             monitors.feed(session, entry, argv)
         if session.no_touch and not entry.is_write and entry.spec.name != "TOUCH":
@@ -77,7 +80,8 @@ class CommandRunner:
 
     def call(self, session: Session, entry: CommandEntry, argv: Arguments) -> Reply:
         """Call a command's handler. An error that it raises becomes the reply."""
-        timer, changes = self.timer, self._keyspace.changes
+        timer = self.timer
+        changes = self._keyspace.changes
         reply: Reply
         timer.start()
         session.last_entry = entry
@@ -118,8 +122,9 @@ class CommandRunner:
     def resume(
         self, session: Session, entry: CommandEntry, argv: Arguments, write: Callable[[], Reply]
     ) -> Reply:
-        """`call` for the write that a command has prepared in steps."""
-        timer, changes = self.timer, self._keyspace.changes
+        """Like `call`, for the final `write` of a long command that has prepared it in steps."""
+        timer = self.timer
+        changes = self._keyspace.changes
         timer.start()
         self._tracking.running = self._pubsub.running = session
         try:
@@ -132,7 +137,9 @@ class CommandRunner:
 
     def retry(self, session: Session, attempt: Callable[[], Reply]) -> bool:
         """Retry the command of a client that is blocked on keys. Returns whether it has finished."""
-        entry, blocked, timer = session.last_entry, session.blocked, self.timer
+        entry = session.last_entry
+        blocked = session.blocked
+        timer = self.timer
         assert entry is not None and blocked is not None
         timer.start()
         changes = self._keyspace.changes
@@ -210,6 +217,10 @@ class CommandRunner:
         return now_ns
 
     def _record(self, session: Session, argv: Arguments, changes: int) -> None:
+        """Add a command to the writes to propagate, if it has changed data or asked to propagate something.
+
+        `changes` is `Keyspace.changes` before the call.
+        """
         if not self._keyspace.is_propagating:
             session.propagated = None
         elif self._keyspace.changes != changes or session.propagated is not None:

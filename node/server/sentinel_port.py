@@ -24,7 +24,7 @@ _COMMANDS = {
     *("SUBSCRIBE", "UNSUBSCRIBE", "PSUBSCRIBE", "PUNSUBSCRIBE", "PUBLISH"),
     *("CLIENT|ID", "CLIENT|INFO", "CLIENT|GETNAME", "CLIENT|SETNAME", "CLIENT|SETINFO", "CLIENT|REPLY"),
 }
-"""Those of Redis's Sentinel, except the ones that would act on the node or its other clients."""
+"""The commands of Redis's Sentinel, except the ones that would act on the node or its other clients."""
 
 
 def is_sentinel_command(name: str) -> bool:
@@ -37,14 +37,17 @@ class SentinelPort:
     def __init__(
         self, context: ServerContext, table: CommandTable, acl: AccessControl, runner: CommandRunner
     ) -> None:
-        self._context, self._acl, self._runner = context, acl, runner
+        self._context = context
+        self._acl = acl
+        self._runner = runner
         self._table = table.only(is_sentinel_command)
 
     def execute(self, session: Session, argv: Arguments) -> None:
+        """Check and run one command of a Sentinel client, and reply. An HTTP request ends the connection."""
         if argv[0].lower() in HTTP_PREFIXES:
             self._context.drop(session, SPOKE_HTTP)
             return
-        session.skips_confirmation = True
+        session.skips_confirmation = True  # in durable mode, only replies about the dataset wait
         entry: CommandEntry | None = None
         try:
             entry = self._table.find(argv)
@@ -58,6 +61,7 @@ class SentinelPort:
             self._runner.finish(session, entry, argv, self._runner.run(session, entry, argv))
 
     def _check(self, session: Session, entry: CommandEntry, argv: Arguments) -> None:
+        """Raise CommandError if the client must log in, lacks the permission, or is a RESP2 subscriber."""
         if session.must_authenticate and Flag.NO_AUTH not in entry.spec.flags:
             raise CommandError("NOAUTH Authentication required.")
         if session.restricted:

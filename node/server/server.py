@@ -113,19 +113,28 @@ class Server:
     def __init__(
         self, config: Config, rng: Random, clock_ns: Callable[[], int], *, now_ms: int, run_id: str
     ) -> None:
-        self.config, self.rng, self.run_id, self.started_ms = config, rng, run_id, now_ms
+        self.config = config
+        self.rng = rng
+        self.run_id = run_id
+        self.started_ms = now_ms
         self.context = context = ServerContext(config, GATES, rng, clock_ns, now_ms)
-        self.keyspace, self.encoding_limits = context.keyspace, context.encoding_limits
-        self.gates, self.pause, self.statistics = context.gates, context.gates.pause, context.statistics
-        self.sessions, self.runnable = context.sessions, context.runnable
-        self.effects, self.outgoing, self.closing = context.effects, context.outgoing, context.closing
+        self.keyspace = context.keyspace
+        self.encoding_limits = context.encoding_limits
+        self.gates = context.gates
+        self.pause = context.gates.pause
+        self.statistics = context.statistics
+        self.sessions = context.sessions
+        self.runnable = context.runnable
+        self.effects = context.effects
+        self.outgoing = context.outgoing
+        self.closing = context.closing
         self.cluster: ClusterMode | None = None
         self.slot_migrations: SlotMigrations | None = None
         self.shard_queries: ShardQueries | None = None
         self.durable: DurableMode | None = None
         self.cron_is_paused = False
         """Set by DEBUG PAUSE-CRON, for tests."""
-        self.table = CommandTable(config.renamed_commands)
+        self.table = CommandTable(config.renamed_commands, emulates=bool(config.emulate))
         if config.at_least_once_pops:
             leave_pops_to_python(self.table)
         self._create_client_parts(context)
@@ -143,6 +152,7 @@ class Server:
             self.stepping.sessions,
             self.import_replies.held,
         )
+        """Never replaced. While one of them is not empty, the next turn has work."""
         add_subscribers(self.keyspace)
         config.on_change(["cluster-plain-port", "cluster-plain-tls-port"], self.prepare_plain_port)
         self.prepare_plain_port()
@@ -155,6 +165,7 @@ class Server:
     # --- wiring: a part takes earlier parts as arguments, and reaches later ones by callback -------
 
     def _create_client_parts(self, context: ServerContext) -> None:
+        """Create the parts for monitoring, permissions, limits, Pub/Sub, tracking, replies and blocking."""
         self.latency = LatencyMonitor()
         self.command_logs = CommandLogs(context, self.table)
         self.traffic = Traffic(context, self.table)
@@ -163,7 +174,8 @@ class Server:
         self.acl = AccessControl(context)
         self.client_eviction = ClientEviction(context)
         self.client_limits = ClientLimits(context, self.acl.default, self.client_eviction, self.monitors)
-        self.pubsub, self.sentinel_pubsub = PubSub(self.client_eviction), PubSub(self.client_eviction)
+        self.pubsub = PubSub(self.client_eviction)
+        self.sentinel_pubsub = PubSub(self.client_eviction)
         self.tracking = Tracking(context, self.client_eviction)
         self.replies = Replies(context, self.command_logs, self.tracking, self.pubsub, self._refuse_reply)
         self.blocked = BlockedClients(context, self.replies, self.run_pending)
@@ -171,6 +183,7 @@ class Server:
         self.failed_proxies = FailedProxies(context)
 
     def _create_write_path(self, context: ServerContext) -> None:
+        """Create the parts that run a command and take its changes to the replicas and the disk."""
         self.rdb = RdbState(context)
         self.aof = AofState(context, self.blocked)
         self.propagation = propagation = Propagation(self.aof, ReplicationStream(context))
@@ -192,8 +205,9 @@ class Server:
         self.import_replies = ImportReplies(context)
 
     def _create_command_sources(self, context: ServerContext) -> None:
-        """The primary and the AOF, then scripts, then clients."""
-        table, runner = self.table, self.runner
+        """Create the parts that feed commands to the runner: replay, scripts, timers and clients."""
+        table = self.table
+        runner = self.runner
         self.suspension = Suspension(context, table, runner, self.tracking, self._catch_up_with_primary)
         self.replay = Replay(self.keyspace, table, runner, self.suspension, partial(ReplaySession, self))
         self.replication = Replication(
@@ -232,10 +246,12 @@ class Server:
         self.native_input = native = NativeInput(self) if IS_COMPILED else None
         if native is not None:
             self.input.execute_share = native.execute_share
-            self.replay.compiled, calls.compiled = native.replay, native.scripts
+            self.replay.compiled = native.replay
+            calls.compiled = native.scripts
             self.replay.in_place = native.replay_in_place
-        first = native or self.input
-        self.receive, self.receive_all = first.receive, first.receive_all
+        receiver = native or self.input
+        self.receive = receiver.receive
+        self.receive_all = receiver.receive_all
 
     def _create_shared_state(self) -> None:
         """Create the one part of cluster mode that acts before loading. `cluster_wiring.py` adds the rest."""
@@ -246,6 +262,7 @@ class Server:
         )
 
     def _step_down(self) -> None:
+        """Tell the parts that this node has been demoted, so that they end what only a primary may do."""
         if self.cluster is not None:
             self.scripts.step_down()
         if self.durable is not None:
@@ -255,28 +272,47 @@ class Server:
         self.pop_log.step_down()
 
     def _copy_cluster_state(self, auxiliary: Mapping[bytes, bytes]) -> None:
-        history, initial_replid = self.replication.history, self.replication.history.initial_replid
+        """After a full sync, adopt the state that came with the keys, from the snapshot's auxiliary fields.
+
+        The proxies' links are closed, because the sync may have dropped their writes.
+        """
+        history = self.replication.history
+        old_initial_replid = history.initial_replid
         self.replication.markers.load(auxiliary)
         self.pop_log.load(auxiliary)
         self.doubt_log.load(auxiliary)
         self.replication.provenance.load(auxiliary)
         nacks.end_links(self.context)
         if self.cluster is not None and self.slot_migrations is not None:
-            self.cluster.dataset_copied(is_related=initial_replid == history.initial_replid)
+            self.cluster.dataset_copied(is_related=old_initial_replid == history.initial_replid)
             self.cluster.open_slots_copied(auxiliary.get(open_slot_encoding.FIELD, b""))
             self.slot_migrations.journal.copy(auxiliary.get(HANDOFFS_FIELD, b""))
 
     def _refuse_reply(self, session: Session, entry: CommandEntry | None, reply: Reply) -> None:
+        """Log that a replica's command has a reply, which would corrupt its replication stream."""
         self.replication.psync_server.refuse_reply(session, entry, reply)
 
     # --- turns -------------------------------------------------------------------------------------
 
     def _list_jobs(self) -> list[Job]:
-        """What makes work comes before what does it: first free memory and end waits, then serve clients."""
-        keyspace, gates, pause, blocked = self.keyspace, self.gates, self.pause, self.blocked
-        expiry, timers, eviction, pops = self.active_expiry, self.timers, self.eviction, self.pop_log
-        replicas, on_keys, script = self.replication, self.blocked_on_keys, self.suspension
-        fill, postponed, timeouts = partial(fill_indexes, self.context), self.postponed, blocked.deadlines
+        """List the background jobs in the order in which a turn runs them.
+
+        What makes work comes before what does it: first free memory and end waits, then serve clients.
+        """
+        keyspace = self.keyspace
+        gates = self.gates
+        pause = self.pause
+        blocked = self.blocked
+        expiry = self.active_expiry
+        timers = self.timers
+        eviction = self.eviction
+        pops = self.pop_log
+        replicas = self.replication
+        on_keys = self.blocked_on_keys
+        script = self.suspension
+        fill = partial(fill_indexes, self.context)
+        postponed = self.postponed
+        timeouts = blocked.deadlines
         plain = self.plain_ports
         imports = self.import_replies
         return [
@@ -340,7 +376,7 @@ class Server:
     @property
     def awaits_acknowledgments(self) -> bool:
         """Whether FAILOVER, a migration or durable mode must look at each REPLCONF ACK."""
-        if self.replication.markers.has_wrong_note:
+        if self.replication.markers.has_wrong_note:  # see `runtime/disk/boot_note.py`
             return True
         is_migrating = self.slot_migrations is not None and self.slot_migrations.has_work
         return is_migrating or self.replication.failover.state is FailoverState.WAITING
@@ -348,14 +384,13 @@ class Server:
     @property
     def needs_ticks(self) -> bool:
         """Whether something is pending that only periodic work would notice, or bring to an end."""
-        gates, rdb, aof, config, link = (
-            self.gates,
-            self.rdb,
-            self.aof,
-            self.config,
-            self.replication.primary_link,
-        )
-        replicas, cluster = self.replication.stream.attached, self.cluster
+        gates = self.gates
+        rdb = self.rdb
+        aof = self.aof
+        config = self.config
+        link = self.replication.primary_link
+        replicas = self.replication.stream.attached
+        cluster = self.cluster
         return bool(
             (gates.loading or gates.is_script_suspended or gates.pause.until_ms or self.cron_is_paused)
             or (gates.aof_error or not gates.last_save_ok or gates.durability_problem or gates.cannot_confirm)
@@ -371,6 +406,7 @@ class Server:
         )
 
     def _tick(self) -> None:
+        """Do the periodic work of all parts, such as sampling statistics and checking timeouts."""
         steady_ms = self.keyspace.steady_ms
         self.statistics.sample(steady_ms)
         if steady_ms >= self.client_limits.next_ms:
@@ -404,6 +440,7 @@ class Server:
 
     @cached_property
     def plain_port(self) -> PlainPort:
+        """The proxy that lets clients without cluster support use the whole cluster. Created on first use."""
         from shoal.node.server.plain.plain_port import PlainPort  # most nodes never need it
 
         parts = self.dispatcher, self._checks, self.runner, self.acl, self.blocked

@@ -43,7 +43,11 @@ _NO_LIMITS = KeyLimits()
 
 
 def cluster_wide_id(server: Server, session_id: int) -> int:
-    """Each process counts from a random number. That has 52 bits, so that JavaScript and Lua keep the id."""
+    """Return a client ID that is almost certainly unique in the cluster.
+
+    Each process counts from a random number, the first 13 hex digits of its run ID. That has 52 bits, so that
+    JavaScript and Lua represent the ID exactly.
+    """
     return int(server.run_id[:13], 16) + session_id
 
 
@@ -57,7 +61,9 @@ class ServerSession(Session):
         self.server = server
         self.scope: Scope | None = None
         """Set if this client is a node that asks for one shard's part of its queries."""
-        self.id, self.address, self.local_address = session_id, address, local_address
+        self.id = session_id
+        self.address = address
+        self.local_address = local_address
         self.limit_input()
 
     def reset(self) -> None:
@@ -72,6 +78,7 @@ class ServerSession(Session):
         self.parser.limit(config.proto_max_bulk_len, config.client_query_buffer_limit)
 
     def send_bytes(self, data: bytes) -> None:
+        """Queue encoded output for the end of the turn, and enforce the client's output buffer limit."""
         if not self.out:
             # Replicas come first, so that a write is on its way to them before it is acknowledged.
             outgoing = self.server.outgoing
@@ -80,6 +87,7 @@ class ServerSession(Session):
                 self.server.context.active_clients.sessions.add(self)
         self.out.append(data)
         self.out_bytes += len(data)
+        # With `at-least-once-pops`, this count tells later whether the reply to a pop has left.
         if self._unreceived_pops is not None:
             self._unreceived_pops.queued_bytes += len(data)
         if self.out_bytes > self.server.client_limits.credit_bytes:
@@ -125,16 +133,21 @@ class ServerSession(Session):
 
     @property
     def has_databases(self) -> bool:
+        """Whether this client may select other databases than 0."""
         is_whole = self.is_on_plain_port and self.server.config.cluster_whole_databases
         return self.server.gates.has_databases or self.is_replay or is_whole
 
     @property
     def home_slot(self) -> int | None:
-        """On the client port of a single shard, all databases are alike."""
+        """The slot that routes all commands in the selected database, or None if their keys do.
+
+        On the client port of a single shard, all databases are alike, and none has a home slot.
+        """
         slot = self.db.home_slot
         return None if slot is None or (self.server.gates.has_databases and not self.client.is_link) else slot
 
     def check_replicas_keep_own_data(self) -> None:
+        """Raise CommandError if a replica is too old to keep search indexes in this database."""
         for replica in () if self.is_replay else self.server.propagation.stream.attached:
             if replica.loses_own_data:
                 raise CommandError(
@@ -142,6 +155,7 @@ class ServerSession(Session):
                 )
 
     def may_cross_slots(self, command: str) -> bool:
+        """Whether `command` may use keys of several slots. A single shard allows it, and counts the call."""
         if self.home_slot is not None:
             return True
         if self.server.gates.serves_any_slot:
@@ -163,11 +177,19 @@ class ServerSession(Session):
             raise CommandError(f"ERR {name}: {error.reason}") from None
 
     def may_answer_with(self, elements: int) -> bool:
-        """See `Call`. Earlier replies of the same transaction count only once EXEC has finished."""
+        """Whether a reply of this many elements fits the output limit. If not, the client is disconnected.
+
+        Earlier replies of the same transaction count only once EXEC has finished.
+        """
         return not self.server.client_limits.would_exceed(self, elements * MIN_ELEMENT_BYTES)
 
     def has_room_for(self, size: int, kept: int = 0) -> bool:
-        keyspace, policy = self.keyspace, self.server.config.maxmemory_policy
+        """Whether `size` more bytes would fit within `maxmemory` after evicting all that the policy allows.
+
+        `kept` is the size of data that must stay, such as the value that grows. A replayed write always fits.
+        """
+        keyspace = self.keyspace
+        policy = self.server.config.maxmemory_policy
         if policy == "noeviction":
             kept = keyspace.data_bytes
         elif policy.startswith("volatile"):
@@ -177,13 +199,17 @@ class ServerSession(Session):
         return self.is_replaying or kept + size <= keyspace.max_data_bytes
 
     def may_read_every_key(self, *args: bytes) -> bool:
+        """Whether the client's ACL rules let the command `args` read any key, as SORT BY needs to."""
         if not self.restricted:
             return True
         spec = find(list(args))
         return spec is not None and self.server.acl.may_read_every_key(self.user, spec, args)
 
     def permitted_as(self, spec: CommandSpec) -> CommandSpec:
-        """A user that may copy all data with PSYNC may also read it for another node's query."""
+        """Return the command whose ACL rules apply: `spec`, or PSYNC for another node's shard query.
+
+        A user that may copy all data with PSYNC may also read it for another node's query.
+        """
         if self.scope is None or not spec.is_shard_query or (psync := find([b"PSYNC"])) is None:
             return spec
         return psync if self.server.acl.may_read_every_key(self.user, psync, ()) else spec
@@ -198,7 +224,10 @@ class ServerSession(Session):
         return key_patterns(self.user, request, access)
 
     def _client_patterns(self, access: Access) -> Sequence[bytes]:
-        """Those of the client that has sent the command, maybe to another node."""
+        """The key patterns of the client that has sent the command.
+
+        For a shard query, another node has it.
+        """
         patterns = self._key_patterns(access)
         if self.scope is None:
             return patterns
@@ -210,17 +239,26 @@ class ServerSession(Session):
         return not self.restricted and self.scope is None and not self.db.has_hidden_slots
 
     def key_filter(self, *, writes: bool = False) -> KeyTest | None:
+        """Return a test for the keys that a command finds by itself, or None if it may use them all.
+
+        A key passes if the client's ACL rules let it be read, or with `writes` changed, and if this node
+        answers for its slot.
+        """
         if self._sees_all_keys():
             return None
-        patterns, db = self._client_patterns(Access.WRITE if writes else Access.READ), self.db
+        patterns = self._client_patterns(Access.WRITE if writes else Access.READ)
+        db = self.db
         if self.scope is None:
             return key_test(patterns, (lambda key: not db.is_hidden(key)) if db.has_hidden_slots else None)
         return key_test(patterns, self.scope.key_test(self.server.context))
 
     def key_limits(self, prefixes: Sequence[bytes]) -> KeyLimits:
+        """Like `key_filter`, for an index over these prefixes: the ACL test and the slots are kept apart."""
         if self._sees_all_keys():
             return _NO_LIMITS
-        patterns, scope, context = self._client_patterns(Access.READ), self.scope, self.server.context
+        patterns = self._client_patterns(Access.READ)
+        scope = self.scope
+        context = self.server.context
         permits = None if permits_all(patterns, prefixes) else key_test(patterns, None)
         if scope is not None and scope.key_test(context) is not None:
             return KeyLimits(permits, scope.covered(context), scope.answered_keys)
@@ -233,7 +271,8 @@ class ServerSession(Session):
         return not (self.in_exec or self._is_replay)
 
     def run_in_steps(self, steps: Steps | Preparation) -> Reply:
-        # An invalidation must not overtake the reply that it makes stale.
+        """Run a long command between those of other clients, or at once if this client cannot wait."""
+        # A tracking client reads at once: an invalidation must not overtake the reply that it makes stale.
         entry = self.last_entry
         reads_keys = entry is not None and entry.names_keys and not entry.is_write
         if self.can_wait and not (reads_keys and self.tracker is not None):
@@ -241,12 +280,18 @@ class ServerSession(Session):
         return super().run_in_steps(steps)
 
     def ask_shards(self, query: ShardQuery) -> Reply:
+        """Run a query on all shards and merge their answers.
+
+        If another node is asking, only this shard's part is returned. The query stays on this node outside a
+        cluster, in a replay, and if all its keys are in one home slot.
+        """
         if self.scope is not None:
             return self.scope.answer(self.server.context, query.part) if query.by_slot else query.part()
         is_local = query.by_slot and self.home_slot is not None
         if self.server.shard_queries is None or self.is_replay or is_local:
             return super().ask_shards(query)
-        readable, writable = self._key_patterns(Access.READ), self._key_patterns(Access.WRITE)
+        readable = self._key_patterns(Access.READ)
+        writable = self._key_patterns(Access.WRITE)
         return self.server.shard_queries.ask(self if self.takes_replies else None, query, readable, writable)
 
     def clock_ns(self) -> int:
@@ -259,10 +304,12 @@ class ServerSession(Session):
         return NO_REPLY
 
     def hand_out(self, key: bytes, elements: Sequence[bytes], *, left: bool) -> None:
+        """Remember popped list elements until the client is known to have them, with `at-least-once-pops`."""
         if self.server.config.at_least_once_pops:
             self.server.pop_log.remember(self, key, elements, left=left)
 
     def hold_import_reply(self) -> None:
+        """Delay the reply until the replicas have the write, because a MIGRATE then deletes its own copy."""
         if self.can_wait and not (self.is_link or self.is_on_plain_port):
             self.server.import_replies.hold(self)
 
@@ -273,6 +320,7 @@ class ServerSession(Session):
         self.server.blocked.block(self, Blocked(BlockReason.SCRIPT))
 
     def end_suspension(self, reply: Reply) -> None:
+        """Continue with the client's next commands. A proxy's link gets NACKs for them instead."""
         nack_backlog(self)
         self.server.run_pending(self)
 
@@ -334,7 +382,8 @@ class ScriptSession(ServerSession):
 
     def __init__(self, server: Server) -> None:
         super().__init__(server, 0, "lua", "")
-        self.authenticated = self.in_exec = True
+        self.authenticated = True
+        self.in_exec = True
 
     @property
     def is_script(self) -> bool:
@@ -363,7 +412,8 @@ class TimerSession(ServerSession):
     def __init__(self, server: Server) -> None:
         super().__init__(server, 0, "timer", "")
         self.user = default_user(server.acl.rules)
-        self.authenticated = self.in_exec = True
+        self.authenticated = True
+        self.in_exec = True
 
     def send_bytes(self, data: bytes) -> None:
         """There is no connection to push anything to."""

@@ -11,7 +11,7 @@ import socket
 import subprocess
 import tempfile
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from functools import cache
@@ -30,7 +30,7 @@ from shoal.node.dataset.keyspace import Keyspace
 from shoal.node.dataset.observers import Change
 from shoal.node.dataset.types.compact_encodings import EncodingLimits
 from shoal.node.resp.replies import OK, CommandError, Reply
-from shoal.node.resp.writer import encode, encode_command
+from shoal.node.resp.writer import encode, encode_command, encode_commands
 from tests.differential import plain_mode
 from tests.patience import DEADLINE_SECONDS
 from tests.sanitize import without_sanitizers
@@ -38,6 +38,8 @@ from tests.unit.dataset.observing import observe
 
 Argument = bytes | str | int
 DATABASES = 16
+READ_BYTES = 1 << 16
+"""For a larger read, the allocator may map and unmap memory, which costs more than the round trip."""
 
 
 @cache
@@ -167,13 +169,25 @@ class RealServer:
         parser, kind = hiredis.Reader(), b""
         value: object = False
         while value is False:
-            data = self.socket.recv(1 << 20)
-            if not data:
-                raise ConnectionError("the server closed the connection")
+            data = self._receive()
             kind = kind or data[:1]
             parser.feed(data)
             value = parser.gets()
         return Outcome(kind, plain(value))
+
+    def run_all(self, commands: Sequence[Sequence[bytes]]) -> None:
+        """Run the commands as one pipeline, and discard their replies."""
+        self.socket.sendall(encode_commands(commands))
+        parser = hiredis.Reader()
+        for _ in commands:
+            while parser.gets() is False:
+                parser.feed(self._receive())
+
+    def _receive(self) -> bytes:
+        data = self.socket.recv(READ_BYTES)
+        if not data:
+            raise ConnectionError("the server closed the connection")
+        return data
 
     def close(self) -> None:
         self.socket.close()

@@ -30,7 +30,7 @@ PROGRAMS = {
     "valkey:9.1": peers.VALKEY9_SERVER,
 }
 
-NOT_IN_SHOAL = {"client|import-source", "clusterscan", "stralgo"}
+NOT_IN_SHOAL = {"client|import-source"}
 KEYWORDS_NOT_IN_SHOAL = {("cluster|replicate", "NO"), ("cluster|replicate", "ONE"), ("migrate", "")}
 """docs/guides/emulation.md lists these. MIGRATE's empty key is declared as a keyword only in Redis."""
 
@@ -78,8 +78,12 @@ def texts(value: Any) -> Any:
 
 
 def prepare(server: Server, group: str) -> None:
-    for line in ("RESET", "FLUSHALL", *SETUP.get(group, ())):
-        server.run(*line.split())
+    commands = [line.encode().split() for line in ("RESET", "FLUSHALL", *SETUP.get(group, ()))]
+    if isinstance(server, RealServer):
+        server.run_all(commands)
+        return
+    for command in commands:
+        server.run(*command)
 
 
 def error_of(server: Server, form: ValidForm) -> str | None:
@@ -107,7 +111,12 @@ def is_known_difference(name: str, form: ValidForm) -> bool:
 
 
 def is_worded_differently(name: str, form: ValidForm, error: str | None) -> bool:
-    """A server without a cluster may refuse a command for that reason first."""
+    """A server without a cluster may refuse a command for that reason first.
+
+    In Redis 6.2, MULTI queues a subcommand even if its arguments are missing.
+    """
+    if (name, form.words) == ("redis:6.2", ("CLIENT", "NO-TOUCH")):
+        return True
     return "cluster support disabled" in (error or "") or (name, form.words[0]) == ("valkey:9.0", "HSETEX")
 
 
@@ -137,6 +146,27 @@ def compare_refusals(pair: Pair, form: ValidForm, *errors: str | None) -> Iterat
     for theirs, ours in results:
         if theirs != ours:
             yield form.words, theirs, ours
+
+
+BLOCKING_CALLS = """BLPOP k 1; BRPOP k 1; BLMOVE k d LEFT LEFT 1; BRPOPLPUSH k d 1; BLMPOP 1 1 k LEFT;
+    BZPOPMIN k 1; BZPOPMAX k 1; BZMPOP 1 1 k MIN; WAIT 0 1; WAITAOF 0 0 1; XREAD COUNT 1 BLOCK 1 STREAMS k 0;
+    XREADGROUP GROUP BLOCK c BLOCK 1 STREAMS s >; XREADGROUP GROUP BLOCK BLOCK STREAMS s >"""
+
+
+def script_abilities(server: Server) -> dict[str, bool]:
+    """Which blocking commands a script may call, and which newer parts of the API it has."""
+    prepare(server, "")
+    server.run("XGROUP", "CREATE", "s", "BLOCK", "$", "MKSTREAM")
+    found = {}
+    for line in BLOCKING_CALLS.split(";"):
+        found[line] = server.run("EVAL", "return redis.call(unpack(ARGV))", 0, *line.split()).kind != b"-"
+    for name in ("os.clock", "server.call", "redis.REDIS_VERSION", "redis.acl_check_cmd"):
+        found[name] = server.run("EVAL", f"assert({name})", 0).kind != b"-"
+    return found
+
+
+def test_scripts_can_do_what_they_can_on_the_real_server(pair: Pair) -> None:
+    assert script_abilities(pair.ours) == script_abilities(pair.real)
 
 
 def arities(server: Server) -> dict[str, int]:
@@ -230,4 +260,18 @@ def test_valkeys_own_forms_answer_as_there(group: str) -> None:
         for server in (real, ours):
             prepare(server, group)
         for line in VALKEY_SCRIPTS[group].split(";"):
+            assert ours.run(*line.split()).value == texts(real.run(*line.split()).value), line
+
+
+STRALGO_SCRIPT = """STRALGO LCS KEYS a b; STRALGO lcs strings KEYS STRINGS; STRALGO LCS KEYS a none LEN;
+    STRALGO LCS IDX KEYS a b WITHMATCHLEN MINMATCHLEN 3; STRALGO LCS KEYS a list; STRALGO LCS LEN; STRALGO x;
+    STRALGO LCS KEYS a b STRINGS a b; STRALGO LCS KEYS a b IDX LEN; STRALGO LCS KEYS a b x;
+    COMMAND GETKEYS STRALGO LCS MINMATCHLEN 1 KEYS a b"""
+
+
+@peers.needs(peers.REDIS62_SERVER)
+def test_stralgo_answers_as_in_redis_6() -> None:
+    ours = Emulating("redis:6.2")
+    with real_redis(peers.REDIS62_SERVER) as real:
+        for line in f"MSET a ohmytext b mynewtext; RPUSH list 1; {STRALGO_SCRIPT}".split(";"):
             assert ours.run(*line.split()).value == texts(real.run(*line.split()).value), line

@@ -20,7 +20,7 @@ from shoal.node.resp.writer import encode_command, encode_commands
 from shoal.node.server.config.config import Config
 from shoal.node.server.server import Server
 from tests.differential import plain_mode
-from tests.differential.executor import RealServer
+from tests.differential.executor import READ_BYTES, RealServer
 from tests.differential.grammar import BYTES_PER_COMMAND, Command, Part, read_commands
 from tests.differential.reply_differences import comparable, is_known
 from tests.differential.typed_replies import Reply, parse_all
@@ -79,13 +79,13 @@ class Theirs:
     def ask(self, data: bytes) -> bytes:
         """Send commands and return the raw replies."""
         self.socket.sendall(self._adapter.adapt(data) + encode_command([b"ECHO", END]))
-        found = b""
+        found = bytearray()
         while not found.endswith(END_REPLY):
-            part = self.socket.recv(1 << 20)
+            part = self.socket.recv(READ_BYTES)
             if not part:
                 raise ConnectionError("the server closed the connection")
             found += part
-        return found[: -len(END_REPLY)]
+        return bytes(found[: -len(END_REPLY)])
 
 
 def now_ms() -> int:

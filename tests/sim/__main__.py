@@ -11,6 +11,7 @@ from collections.abc import Iterable
 from concurrent.futures import BrokenExecutor, Executor, ProcessPoolExecutor
 from dataclasses import replace
 
+from tests.huge_pages import HUGE_PAGES
 from tests.sim.bugs import MAX_SEEDS, bugs_of
 from tests.sim.options import DEFAULT_SECONDS, LASTING_FAULTS, STORIES
 from tests.sim.presets import COVERAGE_REPORTS, PRESETS, VARIANTS
@@ -130,5 +131,5 @@ def main() -> int:
 if __name__ == "__main__":
     # The order of keys decides where a snapshot is cut into packets, and so when they arrive.
     if os.environ.get("PYTHONHASHSEED") != "0":
-        os.execve(sys.executable, sys.orig_argv, os.environ | {"PYTHONHASHSEED": "0"})
+        os.execve(sys.executable, sys.orig_argv, os.environ | HUGE_PAGES | {"PYTHONHASHSEED": "0"})
     sys.exit(main())

@@ -176,7 +176,7 @@ def serve_without_links(patch: MonkeyPatch) -> None:
 # Reports of lost writes
 
 
-@bug("silently discards", fault="partition", first_seed=4)
+@bug("silently discards", fault="partition", first_seed=8)
 def discard_writes_silently(patch: MonkeyPatch) -> None:
     patch.setattr(LostWrites, "_warn", _do_nothing)
 

@@ -13,6 +13,7 @@ from tests.sim.planned import trial as planned
 from tests.sim.planned.coverage import report_coverage
 from tests.sim.planned.operations import OPERATIONS
 from tests.sim.planned.pending import PENDING
+from tests.sim.planned.stalls import StalledTrial
 
 
 @cache
@@ -35,8 +36,14 @@ PRESETS = {
     "absence": lambda seed, only, is_durable: Absence.at_random(seed),
     "episodes": lambda seed, only, is_durable: plain.Trial(seed, only),
     "planned": lambda seed, only, is_durable: planned.Trial(seed, only.split(), is_durable=is_durable),
+    "stalls": lambda seed, only, is_durable: StalledTrial(seed, only.split(), is_durable=is_durable),
 }
 """Each returns a trial, which has a `cluster` and can `run`."""
-VARIANTS = {"migration": migration.FAULTS, "episodes": plain.EPISODES, "planned": (*OPERATIONS, *PENDING)}
+VARIANTS = {
+    "migration": migration.FAULTS,
+    "episodes": plain.EPISODES,
+    "planned": (*OPERATIONS, *PENDING),
+    "stalls": (*OPERATIONS, *PENDING),
+}
 COVERAGE_REPORTS = {"planned": report_coverage}
 """Each prints what the seeds have reached, from their counts, and returns whether that is enough."""

@@ -54,3 +54,19 @@ def test_the_server_has_its_new_role_before_it_follows_the_topology_of_a_batch()
     node.process.run(lambda: runtime.cluster_driver.cluster_events(events))
     assert node.view.myself.is_replica
     assert roles == [False]
+
+
+def test_only_a_ping_that_changes_nothing_is_routine():
+    cluster = Cluster(0, (0, 0, 0))
+    cluster.run(1000)
+    node, peer, other = cluster.nodes
+    driver = node.process.runtime.cluster_driver
+    link = node.view.nodes[peer.id].inbound_link
+    header = peer.cluster.machine.header()
+    ping = Ping(MessageType.PING, header)
+    new_epoch = Ping(MessageType.PING, header._replace(current_epoch=100))
+    results = []
+    for message in (ping, new_epoch, ping, Fail(header, other.id)):
+        events = [MessageReceived(link, message, peer.host, node.host)]
+        node.process.run(lambda events=events: results.append(driver.cluster_events(events)))
+    assert results == [True, False, True, False]

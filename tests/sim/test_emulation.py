@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from shoal.cluster.slots import key_slot
 from shoal.support.releases import TOOL_NAME
 from tests.sim.nodes.cluster import Cluster
 from tests.sim.nodes.node import PLAIN_PORT
@@ -44,3 +45,33 @@ def test_the_plain_port_refuses_in_commands_transactions_and_scripts():
     # The proxy fetches a script that it has not seen with SCRIPT SHOW, which only Valkey has.
     digest = cluster.ask(cluster.nodes[1], "SCRIPT", "LOAD", "return 7")
     assert ask(("EVALSHA", digest, 1, key)) == "7"
+
+
+def scan_cluster(cluster: Cluster, *options: str | int, cursor: str = "0") -> list[str]:
+    """Follow CLUSTERSCAN to its end, sending each cursor to the owner of its slot."""
+    found = []
+    while True:
+        cursor, keys = cluster.ask(
+            cluster.owner_of(key_slot(cursor.encode())), "CLUSTERSCAN", cursor, *options
+        )
+        found += keys
+        if cursor == "0":
+            return sorted(found)
+
+
+def test_clusterscan_returns_each_key_of_each_shard_once():
+    cluster = Cluster(1, emulate="valkey:9.1", cluster_plain_port=PLAIN_PORT)
+    spread = [f"key:{number}" for number in range(40)]
+    tagged = sorted(f"{{a}}:{number}" for number in range(200))
+    cluster.ask_all(cluster.nodes[0], [("SET", key, 1) for key in spread + tagged], PLAIN_PORT)
+    slot = key_slot(b"a")
+
+    assert scan_cluster(cluster, "COUNT", 7) == sorted(spread + tagged)
+    assert scan_cluster(cluster, "MATCH", "key:?") == spread[:10]
+    assert scan_cluster(cluster, "MATCH", "{a}*") == scan_cluster(cluster, "SLOT", slot) == tagged
+    assert scan_cluster(cluster, "MATCH", "{a}*", "SLOT", 0) == scan_cluster(cluster, "TYPE", "set") == []
+    assert scan_cluster(cluster, "SLOT", slot, cursor="another-{a}-77") == tagged
+    (redirect,) = cluster.ask_all(cluster.owner_of(0), [("CLUSTERSCAN", "0-{a}-0")])
+    assert str(redirect).startswith(f"MOVED {slot} ")
+    (refusal,) = cluster.ask_all(cluster.nodes[0], [("CLUSTERSCAN", 0)], PLAIN_PORT)
+    assert "cluster support disabled" in str(refusal)

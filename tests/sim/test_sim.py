@@ -43,6 +43,10 @@ def test_the_totals_survive_an_interrupt(capsys) -> None:
     assert "acknowledged writes 0 1,234 1,234" in " ".join(capsys.readouterr().out.split())
 
 
+def test_a_former_spare_may_discard_the_old_files_of_another_shard() -> None:
+    assert Settings().run(541631908).problem == ""
+
+
 @pytest.mark.parametrize("bug", bugs_of(""))
 def test_a_planted_bug_is_found(bug: str) -> None:
     """`python -m tests.sim --find-bugs` does the same with ordinary runs, which takes longer."""

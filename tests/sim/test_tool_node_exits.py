@@ -3,11 +3,13 @@
 from itertools import count
 
 import pytest
+import trio
 
 from shoal.cli.errors import CliError, ConnectionLostError, UnavailableError
 from shoal.cli.network.client import Client
 from shoal.cli.topology import discovery
 from tests.sim.nodes.cluster import Cluster, tag_of
+from tests.sim.nodes.node import PORT
 from tests.sim.nodes.tool import run_tool
 
 
@@ -131,3 +133,24 @@ def test_create_takes_a_former_member_only_after_a_hard_reset(epoch, refusal):
     cluster.ask(former, "CLUSTER", "RESET", "HARD")
     assert run_tool(cluster, "create", *others, "--yes", first=new[0])[0] == 0
     assert cluster.ask(owner, "GET", "key") == "value"
+
+
+def test_add_node_explains_the_ban_although_some_nodes_still_know_the_newcomer(monkeypatch):
+    """A banned node is admitted by its handshake and forgotten again, so the views differ for a moment."""
+    cluster = Cluster(0, (0, 0, 0))
+    seed, *others = cluster.nodes
+    newcomer = cluster.add_node("10.0.9.9")
+    load = discovery.Cluster.load
+
+    async def load_just_after_a_forget(tool):
+        await trio.sleep(1)  # for the gossip after a MEET
+        if not all(newcomer.id in node.view.nodes for node in (seed, *others)):
+            return await load(tool)
+        cluster.network.cut([seed.host], [node.host for node in others])
+        await tool.connection(seed.id).call("CLUSTER", "FORGET", newcomer.id)
+        await load(tool)
+        return await trio.sleep_forever()  # so that the tool gives up with this view
+
+    monkeypatch.setattr(discovery.Cluster, "load", load_just_after_a_forget)
+    with pytest.raises(CliError, match="although it reaches the cluster"):
+        run_tool(cluster, "add-node", f"{seed.host}:{PORT}", first=newcomer)

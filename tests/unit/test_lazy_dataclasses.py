@@ -31,6 +31,23 @@ USES = {
 
 
 def define(module, **options):
+    """With a keyword-only field, the constructor comes from the standard library."""
+
+    @module.dataclass(slots=True, **options)
+    class Point:
+        unit: ClassVar[str] = "mm"
+        x: int
+        y: int = 2
+        tags: tuple = dataclasses.field(default_factory=tuple, kw_only=True)
+
+        def __post_init__(self):
+            if self.x < 0:
+                raise ValueError("negative")
+
+    return Point
+
+
+def define_with_factory(module, **options):
     @module.dataclass(slots=True, **options)
     class Point:
         unit: ClassVar[str] = "mm"
@@ -46,8 +63,6 @@ def define(module, **options):
 
 
 def define_simple(module, **options):
-    """Without a default factory, the constructor does not come from the standard library."""
-
     @module.dataclass(slots=True, **options)
     class Point:
         unit: ClassVar[str] = "mm"
@@ -71,7 +86,7 @@ def outcome(use, cls):
 
 @pytest.mark.parametrize("options", [{}, {"frozen": True}, {"eq": False}, {"kw_only": True}], ids=str)
 @pytest.mark.parametrize("use", USES.values(), ids=USES)
-@pytest.mark.parametrize("define", [define, define_simple])
+@pytest.mark.parametrize("define", [define, define_with_factory, define_simple])
 def test_the_first_and_second_use_match_the_standard_library(define, use, options):
     lazy, standard = define(lazy_dataclasses, **options), define(dataclasses, **options)
     assert outcome(use, lazy) == outcome(use, lazy) == outcome(use, standard)
@@ -79,7 +94,7 @@ def test_the_first_and_second_use_match_the_standard_library(define, use, option
 
 @pytest.mark.parametrize("frozen", [False, True])
 @pytest.mark.parametrize("use", USES.values(), ids=USES)
-@pytest.mark.parametrize("define", [define, define_simple])
+@pytest.mark.parametrize("define", [define, define_with_factory, define_simple])
 def test_inherited_fields_match_the_standard_library(define, use, frozen):
     def define_child(module):
         @module.dataclass(slots=True, frozen=frozen)
@@ -101,7 +116,7 @@ def test_only_the_methods_in_use_are_generated():
 def test_the_constructor_brings_the_attributes_that_cost_nothing_more():
     cls = define(lazy_dataclasses, frozen=True)
     cls(1)
-    assert vars(cls)["__match_args__"] == ("x", "y", "tags")
+    assert vars(cls)["__match_args__"] == ("x", "y")
     assert inspect.isfunction(vars(cls)["__setattr__"])
 
 
@@ -113,12 +128,22 @@ def test_no_use_spoils_the_others(first, options):
         assert outcome(use, lazy) == outcome(use, standard)
 
 
+def test_a_factory_makes_each_default_without_a_standard_dataclass(monkeypatch):
+    @lazy_dataclasses.dataclass(slots=True)
+    class Bag:
+        items: list | None = dataclasses.field(default_factory=list)
+
+    monkeypatch.delattr(dataclasses, "dataclass")
+    assert Bag().items == [] and Bag().items is not Bag().items
+    assert Bag(None).items is None
+
+
 def test_a_class_keeps_its_own_methods():
     decorate = lazy_dataclasses.dataclass(slots=True)
     assert repr(decorate(type("Named", (), {"__repr__": lambda self: "own"}))()) == "own"
 
 
-@pytest.mark.parametrize("define", [define, define_simple])
+@pytest.mark.parametrize("define", [define, define_with_factory, define_simple])
 def test_the_first_use_leaves_no_cyclic_garbage(define):
     cls = define(lazy_dataclasses, frozen=True)
     assert cyclic_garbage(lambda: repr({cls(1), cls(1)})) == set()

@@ -46,11 +46,14 @@ class AppendOnlyFile:
         self._start_soon: StartSoon = lambda task: None
         self._rewrite: AofRewrite | None = None
         self._may_rewrite_at = 0.0
+        """When the current back-off ends, or 0 if there is none."""
         self._delay_minutes = 0
+        """The length of the last back-off."""
 
     def open_at_start(self) -> None:
         """Open the last increment, or create an empty AOF. Call this after loading. Raises OSError."""
-        server, directory = self.server, self.directory
+        server = self.server
+        directory = self.directory
         directory.make_directory()
         server.aof.record(AofMode.ON, recording=True)
         if directory.manifest.is_empty:
@@ -65,9 +68,11 @@ class AppendOnlyFile:
         if directory.mark_on():
             self.log.warning("The AOF was turned off in an earlier run. It lacks the writes after that.")
         self._sync_loaded_increments()
-        manifest, verb = directory.manifest, "Opening"
+        manifest = directory.manifest
+        verb = "Opening"
         if not manifest.increments:
-            manifest, verb = manifest.with_increment(directory.filename), "Creating"
+            manifest = manifest.with_increment(directory.filename)
+            verb = "Creating"
         name = manifest.increments[-1].name
         fd = directory.disk.open_to_append(directory.path(name))
         if manifest is not directory.manifest:
@@ -77,7 +82,10 @@ class AppendOnlyFile:
         self.delete_history()
 
     def _sync_loaded_increments(self) -> None:
-        """A killed process leaves writes in the page cache. From now on, they count as durable."""
+        """Fsync the increments at startup, because from now on they count as durable.
+
+        A killed process may have left their writes in the page cache.
+        """
         disk = self.directory.disk
         for file in self.directory.manifest.increments:
             with suppress(OSError), ExitStack() as cleanup:  # a disk error shows at the next write
@@ -99,7 +107,10 @@ class AppendOnlyFile:
             self.begin_rewrite(None)
 
     def _limit_unwritten(self) -> None:
-        """A replica cannot refuse writes. Its files stay valid, and a rewrite brings them up to date."""
+        """On a replica, suspend a failing AOF once too many writes wait for it in memory.
+
+        A replica cannot refuse writes. Its files stay valid, and a rewrite brings them up to date.
+        """
         aof = self.server.aof
         if aof.write_error and aof.unwritten_bytes > MAX_UNWRITTEN_BYTES and not self.server.is_primary:
             self.log.warning("Too many writes wait for the AOF. It is paused until a rewrite succeeds.")
@@ -117,6 +128,7 @@ class AppendOnlyFile:
             self._turn_off()
 
     def _turn_on(self) -> None:
+        """Start or schedule the first rewrite, which makes the AOF valid. Raises DirectiveError."""
         aof = self.server.aof
         aof.record(AofMode.WAITING, recording=False)
         aof.write_error = aof.sync_error = None
@@ -137,6 +149,7 @@ class AppendOnlyFile:
             raise DirectiveError(CANNOT_TURN_ON)
 
     def _turn_off(self) -> None:
+        """Write and fsync what is buffered, abort any rewrite, and mark the files as outdated."""
         aof = self.server.aof
         self._append_pending()
         self.appender.finish()
@@ -170,7 +183,8 @@ class AppendOnlyFile:
         except OSError:
             self._drop_first_increment()
             raise
-        aof.rewrite_scheduled, aof.write_error = False, None
+        aof.rewrite_scheduled = False
+        aof.write_error = None
         self.delete_history()
 
     def flush(self) -> None:
@@ -209,6 +223,7 @@ class AppendOnlyFile:
         return is_busy or server.context.disk_watch.is_hung or not server.replication.markers.may_confirm
 
     def _begin(self) -> bool:
+        """Start a rewrite in the background. Returns False if that fails, and logs why."""
         aof = self.server.aof
         aof.rewrite_scheduled = False
         self.flush()
@@ -243,6 +258,7 @@ class AppendOnlyFile:
             self.appender.append(self.server.aof.take())
 
     async def _run(self, rewrite: AofRewrite) -> None:
+        """Finish a rewrite that has started, and record its result unless it was aborted."""
         try:
             if not await rewrite.run():
                 return
@@ -253,6 +269,7 @@ class AppendOnlyFile:
         self._succeeded()
 
     def _succeeded(self) -> None:
+        """Record a successful rewrite, and delete the files that it has replaced."""
         aof = self.server.aof
         self._end()
         aof.rewrite_error = None
@@ -264,6 +281,7 @@ class AppendOnlyFile:
         self.log.notice("Background AOF rewrite finished successfully")
 
     def _failed(self, error: OSError) -> None:
+        """Log and count a rewrite that has failed in the background."""
         aof = self.server.aof
         self.log.warning(f"Background AOF rewrite terminated with error: {error}")
         aof.rewrite_error = error.strerror or str(error)
@@ -292,6 +310,7 @@ class AppendOnlyFile:
             self.directory.disk.discard(increment)  # if it stays, the next rewrite truncates it
 
     def _end(self) -> None:
+        """Record that the rewrite is over, whatever its result."""
         aof = self.server.aof
         aof.last_rewrite_seconds = self.directory.disk.system.steady_ms() // 1000 - (aof.rewriting_since or 0)
         aof.rewriting_since = None
@@ -317,7 +336,8 @@ class AppendOnlyFile:
 
     def _has_grown(self) -> bool:
         """Whether the AOF has grown enough for an automatic rewrite."""
-        aof, config = self.server.aof, self.server.config
+        aof = self.server.aof
+        config = self.server.config
         percentage = config.auto_aof_rewrite_percentage
         if aof.state is not AofMode.ON or aof.rewriting_since is not None or not percentage:
             return False
@@ -330,10 +350,15 @@ class AppendOnlyFile:
         return True
 
     def _is_backing_off(self) -> bool:
-        """Whether to wait after repeated failures. Every attempt leaves another increment behind."""
+        """Whether to wait after repeated failures. Every attempt leaves another increment behind.
+
+        The first call after a failure starts a delay, which doubles each time. After it, one attempt is
+        allowed.
+        """
         now = self._clock()
         if self.server.aof.failed_rewrites < FAILURES_BEFORE_BACK_OFF:
-            self._delay_minutes, self._may_rewrite_at = 0, 0.0
+            self._delay_minutes = 0
+            self._may_rewrite_at = 0.0
             return False
         if self._may_rewrite_at:
             if now < self._may_rewrite_at:

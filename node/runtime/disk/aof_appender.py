@@ -49,7 +49,8 @@ class IncrementalFile:
 
         A partial write is truncated if possible, so that the file ends with a complete command.
         """
-        written, self.written_ahead = self.written_ahead, 0
+        written = self.written_ahead
+        self.written_ahead = 0
         try:
             while written < len(data):
                 written += self._disk.write(self.fd, memoryview(data)[written:] if written else data)
@@ -79,7 +80,8 @@ class IncrementalFile:
         async with self._sync_lock:
             if self._is_closed:
                 return
-            size, self.is_syncing = self.size, True
+            size = self.size
+            self.is_syncing = True
             try:
                 await self._disk.in_background(partial(self._disk.sync, self.fd), size - self.synced_size)
                 self.synced_size = size
@@ -102,12 +104,17 @@ class AofAppender:
         self.start_soon: StartSoon = lambda task: None
         """Starts a task. The node sets it once trio is running."""
         self.sync_first: Callable[[], Callable[[], None] | None] = lambda: None
-        """The node sets this to `NodesFileSaves.sync_before_data`."""
+        """Returns the fsync of nodes.conf that must precede one of the data, if any.
+
+        The node sets this to `NodesFileSaves.sync_before_data`.
+        """
         self._clock = clock
         self._unwritten = b""
+        """The buffer: bytes that were appended, but whose write has failed or is postponed."""
         self._queued = bytearray()
         """What a replica has applied since a write failed. It follows `_unwritten`, which is not empty."""
         self._postponed_since: float | None = None
+        """When a late fsync first held back the buffer."""
         self._retiring = 0
         """The number of earlier increments that are not fsynced yet."""
         self._synced_at = clock()
@@ -139,7 +146,8 @@ class AofAppender:
 
         The compiled event loop then writes by itself, and calls `count_direct` before any other method.
         """
-        config, increment = self.server.config, self.increment
+        config = self.server.config
+        increment = self.increment
         if increment is None or increment.is_syncing or self._unwritten:
             return None
         is_timed = config.aof_timestamp_enabled or config.latency_monitor_threshold
@@ -154,13 +162,16 @@ class AofAppender:
 
     def flush(self, *, force: bool = False) -> None:
         """Write the buffer, unless a late fsync postpones that."""
-        state, data, increment = self.server.aof, self._unwritten, self.increment
+        state = self.server.aof
+        data = self._unwritten
+        increment = self.increment
         if not data or increment is None or (increment.is_syncing and not force and self._is_postponed()):
             state.unwritten_bytes = len(data) + len(self._queued)
             return
         if state.flush_sleep_seconds:
             time.sleep(state.flush_sleep_seconds)
-        started, self._postponed_since = self._clock(), None
+        started = self._clock()
+        self._postponed_since = None
         kept, error = increment.append(data)
         self._record_latency("aof-write", started)
         state.current_size += kept
@@ -169,7 +180,8 @@ class AofAppender:
         if error is not None:
             self._write_failed(error, kept)
         elif self._queued:
-            self._unwritten, self._queued = bytes(self._queued), bytearray()
+            self._unwritten = bytes(self._queued)
+            self._queued = bytearray()
             self.flush(force=True)
         elif state.write_error is not None:
             state.write_error = None
@@ -230,6 +242,7 @@ class AofAppender:
         self._report_if_durable()
 
     def _report_if_durable(self) -> None:
+        """Tell the server that all writes so far are durable, if nothing is left to write or fsync."""
         increment = self.increment
         if increment is None or self._unwritten or self._retiring or increment.synced_size != increment.size:
             return
@@ -251,7 +264,9 @@ class AofAppender:
         """Retry failed or postponed writes, and start the fsync of `everysec`."""
         self.flush()
         self._report_if_durable()
-        increment, now, failed = self.increment, self._clock(), self.server.aof.sync_error is not None
+        increment = self.increment
+        now = self._clock()
+        failed = self.server.aof.sync_error is not None
         is_syncing = self.server.aof.pending_fsyncs > 0
         if increment is None or is_syncing or now - self._synced_at < SYNC_EVERY_SECONDS:
             return
@@ -262,7 +277,7 @@ class AofAppender:
             self.start_soon(lambda: self.sync_in_background(increment))
 
     async def sync_in_background(self, increment: IncrementalFile) -> None:
-        """Fsync in a thread.
+        """Fsync a file in a thread, and report the position that this makes durable.
 
         A failed fsync may have lost data even if the next one succeeds. So when the disk recovers, a rewrite
         restores the AOF from memory.
@@ -285,7 +300,8 @@ class AofAppender:
             if covers_all:
                 state.mark_synced(*position)
             if state.sync_error is not None:
-                state.sync_error, state.rewrite_scheduled = None, True
+                state.sync_error = None
+                state.rewrite_scheduled = True
                 self._recovered()
         finally:
             state.pending_fsyncs -= 1
@@ -302,6 +318,10 @@ class AofAppender:
         return self.server.aof.is_whole and self.server.aof.error is None
 
     def _write_failed(self, error: OSError, kept: int) -> None:
+        """Refuse further writes. With `appendfsync always`, raise CannotPersist if an exit loses nothing.
+
+        `kept` is the number of bytes of the failed write that remain in the file.
+        """
         message = f"Error writing to the AOF file: {_reason(error)}"
         if kept:
             message += f". {kept} bytes of an unfinished write could not be removed again"
@@ -331,13 +351,15 @@ class AofAppender:
 
     def switch(self, increment: IncrementalFile | None) -> None:
         """Append to another file from now on. The old one is fsynced and closed in the background."""
-        old, self.increment = self.increment, increment
+        old = self.increment
+        self.increment = increment
         self._synced_at = self._clock()
         if old is not None:
             self._retiring += 1
             self.start_soon(lambda: self._retire(old))
 
     async def _retire(self, old: IncrementalFile) -> None:
+        """Fsync and close an increment that gets no more writes."""
         try:
             await old.sync_in_thread()
         except OSError as error:
@@ -349,7 +371,8 @@ class AofAppender:
 
     def forget_unwritten(self) -> None:
         """Drop the buffer, because its file is obsolete."""
-        self._unwritten, self._queued = b"", bytearray()
+        self._unwritten = b""
+        self._queued = bytearray()
         self.server.aof.unwritten_bytes = 0
 
     def finish(self) -> None:

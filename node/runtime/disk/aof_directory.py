@@ -55,13 +55,13 @@ class AofDirectory:
         return self.root / f"{self._config.appendfilename}.off"
 
     def mark_off(self) -> None:
-        """Raises OSError."""
+        """Create `off_marker` durably, if there is an AOF. Raises OSError."""
         if not self.manifest.is_empty:
             self.disk.close(self.disk.create(self.off_marker))
             self.disk.sync_directory_with_timeout(self.root)
 
     def mark_on(self) -> bool:
-        """Returns whether the AOF was marked off."""
+        """Remove `off_marker`. Returns whether it existed."""
         if was_off := self.disk.exists(self.off_marker):
             self.disk.discard(self.off_marker)
         return was_off
@@ -91,7 +91,8 @@ class AofDirectory:
         completes the move.
         """
         name = self._config.appendfilename
-        outside, inside = Path(self._config.dir) / name, self.path(name)
+        outside = Path(self._config.dir) / name
+        inside = self.path(name)
         manifest = self.manifest
         was_interrupted = manifest == Manifest().adopting(name) and not self.disk.exists(inside)
         if not self.disk.exists(outside) or not (manifest.is_empty or was_interrupted):

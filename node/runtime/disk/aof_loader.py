@@ -41,14 +41,17 @@ class AofLoader:
         self._path = Path()
         """The current file."""
         self._script_errors: list[CommandError] = []
-        """Those of a suspended script that has just ended."""
-        self._failed, self._first_failure = 0, ""
-        """The commands of the current file whose errors did not stop the load."""
+        """The errors of a suspended script that has just ended."""
+        self._failed = 0
+        """The number of commands in the current file whose errors did not stop the load."""
+        self._first_failure = ""
+        """The place and the error of the first one, for the log."""
 
     def run(self) -> Slices[None]:
         """Load every file in the manifest. Raises LoadingFailed."""
         started = self._directory.disk.system.monotonic()
-        directory, config = self._directory, self._server.config
+        directory = self._directory
+        config = self._server.config
         try:
             directory.load()
             if directory.adopt_old_style():
@@ -73,14 +76,17 @@ class AofLoader:
         self._log.notice(f"DB loaded from append only file: {seconds:.3f} seconds")
 
     def _load_files(self) -> Slices[None]:
-        manifest, server = self._directory.manifest, self._server
+        """Load the files in order. Meanwhile clients get LOADING, and nothing is appended to the AOF."""
+        manifest = self._directory.manifest
+        server = self._server
         if manifest.base is not None:
             server.aof.base_size = self._directory.disk.size(self._directory.path(manifest.base.name))
         keyspace = server.keyspace
         server.replication.provenance.load({})
         server.replication.positions.loaded.load({})
         server.begin_loading(self._directory.size())
-        recording, server.aof.is_recording = server.aof.is_recording, False
+        recording = server.aof.is_recording
+        server.aof.is_recording = False
         try:
             for file in manifest.files:
                 yield from self._load(file, is_last=self._is_last_written(file))
@@ -91,16 +97,23 @@ class AofLoader:
         server.rdb.keys_loaded = len(keyspace)
 
     def _is_last_written(self, file: ManifestEntry) -> bool:
-        """A rewrite lists a new increment before the old one is fsynced, so empty ones do not count."""
-        directory, files = self._directory, self._directory.manifest.files
+        """Whether this file was the last to get writes, so that a crash may have cut it short.
+
+        A rewrite lists a new increment before the old one is fsynced, so empty increments after an increment
+        do not count.
+        """
+        directory = self._directory
+        files = directory.manifest.files
         later = files[files.index(file) + 1 :]
         if file is directory.manifest.base:
             return not later
         return not any(directory.disk.size(directory.path(each.name)) for each in later)
 
     def _load(self, file: ManifestEntry, *, is_last: bool) -> Slices[None]:
+        """Replay one file, truncate an incomplete end if that is allowed, and log the result."""
         started = self._directory.disk.system.monotonic()
-        self._failed, self._first_failure = 0, ""
+        self._failed = 0
+        self._first_failure = ""
         self._path = self._directory.path(file.name)
         cursor = ReplayCursor(self._server.context, self._server.replay, self._script_errors.extend)
         is_complete, size = yield from self._replay(file.name, cursor)
@@ -117,10 +130,16 @@ class AofLoader:
         self._log.notice(f"DB loaded from {kind} file {file.name}: {seconds:.3f} seconds")
 
     def _replay(self, name: str, cursor: ReplayCursor) -> Slices[tuple[bool, int]]:
-        """Replay one file. Returns whether it ends cleanly, and its size."""
+        """Replay one file: RDB data, commands, or both in that order.
+
+        Returns whether it ends after a whole command or transaction, and its size. Raises LoadingFailed.
+        """
         path = self._directory.path(name)
-        config, keyspace = self._server.config, self._server.keyspace
-        reader, rdb, size = AofReader(), None, 0
+        config = self._server.config
+        keyspace = self._server.keyspace
+        reader = AofReader()
+        rdb = None  # a loader, while RDB data is being read
+        size = 0
         try:
             with self._directory.disk.open_to_read(path) as file:
                 while chunk := file.read(bytes_to_load(config)):
@@ -141,7 +160,8 @@ class AofLoader:
                         self._server.replication.provenance.load(rdb.auxiliary)
                         self._server.replication.positions.loaded.load(rdb.auxiliary)
                         self._server.replication.loaded_imports = parse_foreign_imports(rdb.auxiliary)
-                        chunk, rdb = rdb.reader.surplus, None
+                        chunk = rdb.reader.surplus
+                        rdb = None
                         reader = AofReader(size - len(chunk))
                         cursor.shift(reader.offset)
                     yield from self._run_all(cursor, reader.feed(chunk))
@@ -161,12 +181,13 @@ class AofLoader:
         return not (reader.unfinished_bytes or cursor.in_transaction), size
 
     def _run_all(self, cursor: ReplayCursor, commands: list[tuple[Arguments, int]]) -> Slices[None]:
-        """Run commands, each given with its end offset."""
+        """Run commands, each given with its end offset. It yields while a script among them is suspended."""
         self._server.replication.positions.loaded.read(commands)
         waiting = deque([argv for argv, _ in commands])
         while waiting:
             argv = waiting[0]
             start = cursor.committed
+            # After the commands that run are removed, `commands[-1 - len(waiting)]` is the last of them.
             if (errors := cursor.run_compiled(waiting)) is None:
                 waiting.popleft()
                 errors = self._run(cursor, argv, commands[-1 - len(waiting)][1])
@@ -180,6 +201,7 @@ class AofLoader:
         yield len(commands)
 
     def _run(self, cursor: ReplayCursor, argv: Arguments, end: int) -> list[CommandError]:
+        """Run one command and return its errors. Raises LoadingFailed if it is unknown."""
         if not self._server.replay.knows(argv):
             name = argv[0][:64].decode("utf-8", "replace")
             place = f"{self._path} at offset {cursor.position}"

@@ -43,7 +43,9 @@ class AofRewrite:
         self._directory = directory
         self._appender = appender
         self._replaced_increments = len(directory.manifest.increments)
+        """How many increments the new base makes obsolete."""
         self._is_first = server.aof.state is AofMode.WAITING
+        """Whether no valid AOF exists yet, so that the new increment stays temporary until step 4."""
         self._is_aborted = False
         self._limit = CopyLimit(server.context, CopyJob.AOF_REWRITE)
         self._suffix = "rdb" if server.config.aof_use_rdb_preamble else "aof"
@@ -80,7 +82,7 @@ class AofRewrite:
         return not self._is_aborted
 
     def tick(self) -> None:
-        """Call this between `start` and the end of `run`."""
+        """Make the rewrite fail if its snapshot holds too much memory. Call this until `run` ends."""
         self._base.enforce(self._limit)
 
     def abort(self) -> None:
@@ -90,7 +92,9 @@ class AofRewrite:
 
     def run_now(self) -> None:
         """Do steps 1 to 4, blocking the node."""
-        directory, disk, encoder = self._directory, self._directory.disk, self._encoder()
+        directory = self._directory
+        disk = directory.disk
+        encoder = self._encoder()
         temporary = directory.temporary_base(os.getpid())
         try:
             disk.check_responsive()
@@ -105,7 +109,13 @@ class AofRewrite:
         self._replace_manifest()
 
     def _encoder(self) -> SnapshotEncoder:
-        keyspace, config = self._server.keyspace, self._server.config
+        """Start the snapshot for the base, in RDB format or as commands.
+
+        Either begins with the state that belongs to no key: the provenance, the marker of durable mode, the
+        unacknowledged pops and the keys in doubt.
+        """
+        keyspace = self._server.keyspace
+        config = self._server.config
         marker = self._server.replication.stream.marker
         provenance = provenance_fields(self._server.context, self._server.replication.history)
         if not config.aof_use_rdb_preamble:
@@ -127,8 +137,12 @@ class AofRewrite:
         return self._directory.manifest.next_base(self._directory.filename, self._suffix)
 
     def _open_increment(self, state: AofMode) -> None:
-        """Step 1. No command may run between taking the snapshot and this."""
-        directory, disk = self._directory, self._directory.disk
+        """Do step 1: send further writes to a new increment, unless the AOF is off.
+
+        No command may run between taking the snapshot and this.
+        """
+        directory = self._directory
+        disk = directory.disk
         if state is AofMode.OFF:
             return
         if self._is_first:
@@ -145,8 +159,10 @@ class AofRewrite:
         self._server.aof.record(state, recording=True)
 
     def _replace_manifest(self) -> None:
-        """Step 4."""
-        directory, aof, base = self._directory, self._server.aof, self._next_base
+        """Do step 4: make the new base current in the manifest. A first rewrite thereby turns the AOF on."""
+        directory = self._directory
+        aof = self._server.aof
+        base = self._next_base
         manifest = directory.manifest.with_base(base).with_rewritten(self._replaced_increments)
         if self._is_first:
             manifest = manifest.with_increment(directory.filename)
@@ -155,6 +171,7 @@ class AofRewrite:
         if self._is_first:
             aof.state = AofMode.ON
             directory.mark_on()
-        size, increment = directory.disk.size(directory.path(base.name)), self._appender.increment
+        size = directory.disk.size(directory.path(base.name))
+        increment = self._appender.increment
         if aof.state is not AofMode.OFF and increment is not None:
             aof.current_size = aof.base_size = size + increment.size

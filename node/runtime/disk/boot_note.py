@@ -2,7 +2,7 @@
 
 How it arises: with `appendfsync everysec`, the AOF is written before a marker counts, but not fsynced. The
 kernel keeps those bytes when the process is killed, and loses them only with the machine or the mount.
-Why it matters: a node that may have lost writes is not complete, and its shard may wait for an absent node.
+Why it matters: a node that may have lost writes is not *complete*, and its shard may wait for an absent node.
 The rule: a complete node with a whole AOF notes the machine's boot id, the mount of its file system and a
 recent marker. It is complete after a restart if both are the same and its AOF reaches that marker. As soon as
 the AOF lacks a write, the note is deleted, before anything more is confirmed.
@@ -36,8 +36,12 @@ REFRESH_MS = 1000
 
 
 class BootNote:
+    """Writes the note next to nodes.conf, keeps it recent, and deletes it when it becomes wrong."""
+
     def __init__(self, server: Server, log: Log, disk: Disk, nodes_conf: Path) -> None:
-        self._server, self._log, self._disk = server, log, disk
+        self._server = server
+        self._log = log
+        self._disk = disk
         self._path = nodes_conf.with_name(f"{nodes_conf.name}.boot")
         self._boot_id = disk.system.boot_id()
         self._mount_id = disk.system.mount_id(self._path.parent)
@@ -46,6 +50,7 @@ class BootNote:
         """Whether the note should be gone, and could not be deleted."""
         self._exists = disk.exists(self._path)
         self._marker: Marker | None = None
+        """The marker in the note, if this process has written it."""
         self._written_ms = 0
 
     def load(self) -> Marker | None:
@@ -63,19 +68,24 @@ class BootNote:
             self._delete()
 
     def admits(self, message: SendToPrimary) -> bool:
-        """`check`, and return whether to send a message that may be older than the failure of the AOF."""
+        """Run `check`, and return whether `message` may be sent.
+
+        It may have been queued before the AOF failed. While a wrong note exists, it must confirm no marker.
+        """
         self.check()
         return not (self._server.replication.markers.has_wrong_note and confirms_a_marker(message.data))
 
     def end_turn(self) -> None:
-        """`check`, and replace a missing note now. A kill before the next tick would leave us incomplete."""
+        """Run `check`, and write a missing note now, or a kill before the next tick leaves us incomplete."""
         if self._exists:
             self.check()
         if not self._exists and self._server.durable is not None and self._server.aof.is_whole:
             self.tick()
 
     def tick(self) -> None:
-        server, now_ms = self._server, self._server.keyspace.steady_ms
+        """Bring the note up to date with the last marker, or delete it if it cannot vouch for the AOF."""
+        server = self._server
+        now_ms = server.keyspace.steady_ms
         state = server.cluster.machine.durable_state if server.cluster is not None else None
         if state is None or not (self._can_vouch() and state.is_complete):
             self._delete()
@@ -88,21 +98,27 @@ class BootNote:
         return self._server.aof.has_all_writes and bool(self._boot_id) and not self._has_failed
 
     def _may_write(self, now_ms: int) -> bool:
-        """After a failed fsync, the kernel may drop what was written. Only a rewrite repairs that."""
+        """Whether the note may be written: once per `REFRESH_MS`, and no new one while a rewrite is due.
+
+        After a failed fsync, the kernel may drop what was written. Only a rewrite repairs that.
+        """
         aof = self._server.aof
         awaits_rewrite = aof.rewrite_scheduled or aof.rewriting_since is not None or not aof.last_rewrite_ok
         return now_ms >= self._written_ms + REFRESH_MS and (self._exists or not awaits_rewrite)
 
     def _write(self, marker: Marker) -> None:
+        """Replace the note atomically, without an fsync. Raises OSError."""
         self._disk.check_responsive()
         temporary = self._path.with_name(f"{self._path.name}.tmp")
         fd = self._disk.create(temporary)
         line = f"{self._stamp} {marker}\n".encode()
         self._disk.write_and_rename(fd, temporary, self._path, [line], fsync=False)
-        self._exists, self._marker = True, marker
+        self._exists = True
+        self._marker = marker
         self._disk.close(fd)
 
     def _delete(self) -> None:
+        """Delete the note if it exists. Success ends the block on confirmations that a failure has set."""
         if not self._exists:
             return
         try:
@@ -110,7 +126,9 @@ class BootNote:
         except OSError as error:
             self._deletion_failed(error)
             return
-        self._exists, self._marker, self._written_ms = False, None, 0
+        self._exists = False
+        self._marker = None
+        self._written_ms = 0
         self._has_failed = False
         self._server.replication.markers.has_wrong_note = False
 

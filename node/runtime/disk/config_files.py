@@ -19,6 +19,7 @@ class RealFiles:
         return read_text(path)
 
     def matching(self, pattern: str) -> list[str]:
+        """Return the paths that match a glob pattern. A plain path is returned even if it does not exist."""
         return sorted(glob.glob(pattern)) if glob.has_magic(pattern) else [pattern]
 
     def standard_input(self) -> str:

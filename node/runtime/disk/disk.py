@@ -37,6 +37,8 @@ class DiskHung(OSError):  # noqa: N818
 
 
 def _may_block(operation: Callable[Parameters, Result]) -> Callable[Parameters, Result]:
+    """Mark each call as a file operation, so that the heartbeat thread notices if it hangs."""
+
     @wraps(operation)
     def run(*args: Parameters.args, **kwargs: Parameters.kwargs) -> Result:
         with BLOCKING_IO:
@@ -53,7 +55,7 @@ class Disk:
 
     @cached_property
     def watch(self) -> DiskWatch:
-        """Sets no timeout. `DiskMonitor` replaces it with the server's watch."""
+        """Times the fsyncs. This default has no timeout. `DiskMonitor` puts the server's in its place."""
         return DiskWatch()
 
     def replace(

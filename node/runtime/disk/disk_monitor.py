@@ -13,8 +13,9 @@ PROBE_EVERY_MS = 1000
 
 
 class DiskMonitor:
-    """A probe is an fsync of the data directory. It runs while the disk counts as hung, and during snapshots.
+    """Advances the watch, and starts probes.
 
+    A probe is an fsync of the data directory. It runs while the disk counts as hung, and during snapshots.
     The progress of a snapshot says little about the disk, because its writer may be stopped or lack CPU time.
     """
 
@@ -30,6 +31,7 @@ class DiskMonitor:
         return self._watch.is_hung or self._watch.is_waiting
 
     def tick(self) -> None:
+        """Let the watch judge the pending fsyncs, and start a probe if one is due."""
         if self._server.loading:
             return
         now_ms = self._disk.system.steady_ms()
@@ -42,6 +44,7 @@ class DiskMonitor:
             self._start_soon(self._probe)
 
     def _needs_probe(self) -> bool:
+        """Whether the disk is hung or a snapshot is running, and no fsync is pending that would test it."""
         server = self._server
         is_saving = server.rdb.in_progress_since is not None or server.aof.rewriting_since is not None
         return (is_saving or self._watch.is_hung) and not self._watch.is_waiting

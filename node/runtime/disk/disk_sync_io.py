@@ -30,6 +30,7 @@ class _OpenFile:
         self.readers = 0
         """The number of reads in progress."""
         self.is_wanted = True
+        """False once the transfer has ended. The file is closed after the last read."""
 
     def close_if_unused(self) -> None:
         if not self.is_wanted and not self.readers:
@@ -73,6 +74,7 @@ class DiskSyncIo:
             self._start_turn(lambda: self._write(save, transfer))
 
     async def _write(self, save: SnapshotFile, transfer: DiskTransfer) -> None:
+        """Run the BGSAVE, and report to the sender that the file is ready or has failed."""
         if not await self._saver.run(save, None):
             self._sender.save_failed(transfer, "BGSAVE ended with an error")
         elif not transfer.replicas:
@@ -81,6 +83,7 @@ class DiskSyncIo:
             self._send(self._saver.target, transfer)
 
     def _send(self, path: Path, transfer: DiskTransfer) -> None:
+        """Open the complete file for the transfer, and let the sender begin."""
         try:
             size = self._disk.size(path)
             file = self._disk.open_to_read(path)
@@ -99,6 +102,7 @@ class DiskSyncIo:
         self._start_turn(lambda: self._read(request))
 
     async def _read(self, request: ReadSnapshot) -> None:
+        """Read one part in a thread, and pass it to the sender. An empty part tells it of a failure."""
         opened = self._files.get(request.transfer_id)
         if opened is None:
             return

@@ -30,6 +30,7 @@ BATCH_BYTES = 64 * 1024
 _PROGRAM_FILES = {
     path: identity(path) for path in (sys.executable, socket.__file__, file_writer_program.__file__)
 }
+"""The identity of each file that a writer process needs, as it was when this module was imported."""
 
 
 class Writer(Protocol):
@@ -69,13 +70,13 @@ class Writer(Protocol):
 
 
 def start_writer(sync_every: int) -> Writer:
-    """Raises OSError if the writer cannot start."""
+    """Start a writer: a process, or a thread if the installation has changed. Raises OSError."""
     is_installed = all(known and identity(path) == known for path, known in _PROGRAM_FILES.items())
     return _SocketWriter(_start_process if is_installed else _WriterThread, sync_every)
 
 
 def describe(writer: Writer) -> str:
-    """For the log. It does not give a thread's id, because a signal to that would hit the node."""
+    """Name a writer for the log. A thread's id is left out, because a signal to it would hit the node."""
     return f"pid {writer.pid}" if writer.is_process else "a thread, because the installation has changed"
 
 
@@ -96,7 +97,10 @@ def _start_process(source: socket.socket, sync_every: int) -> _Worker:
 
 
 class _WriterThread:
-    """A thread cannot be killed. It loses its socket instead, and ends when the disk lets it."""
+    """Runs the writer's program in a thread, and imitates a process.
+
+    A thread cannot be killed. It loses its socket instead, and ends when the disk lets it.
+    """
 
     def __init__(self, source: socket.socket, sync_every: int) -> None:
         self._source = source.dup()
@@ -144,6 +148,7 @@ class _SocketWriter:
         self.start_us = (perf_counter_ns() - started_ns) // 1000
         self._unsent = bytearray()
         self._answer = b""
+        """What has arrived of the worker's only output: a line with an errno, or with 0."""
         self._has_failed = False
 
     @property
@@ -151,6 +156,7 @@ class _SocketWriter:
         return self._worker.pid
 
     def take(self, fd: int) -> None:
+        """Pass the file's descriptor to the worker."""
         try:
             socket.send_fds(self._socket, [b"f"], [fd])
         except OSError:  # the process has exited
@@ -162,6 +168,7 @@ class _SocketWriter:
             self._send()
 
     def _send(self) -> None:
+        """Send as much of the queue as the socket takes without blocking."""
         try:
             del self._unsent[: self._socket.send(self._unsent)]
         except BlockingIOError:
@@ -176,12 +183,13 @@ class _SocketWriter:
             await self._wait_for_exit()
 
     async def _drain(self, below: int) -> None:
+        """Send until fewer than `below` bytes are queued, or with 0, until none are."""
         while len(self._unsent) >= max(below, 1):
             await trio.lowlevel.wait_writable(self._socket)
             self._send()
 
     def has_failed(self) -> bool:
-        """An answer before the end of the input is always an error."""
+        """Check for a failure without waiting. An answer before the end of the input is always an error."""
         if not self._has_failed:
             self._has_failed = not self._read_answer() or self._answer != b""
         return self._has_failed

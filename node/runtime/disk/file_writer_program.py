@@ -44,7 +44,8 @@ def write_file(source: socket.socket, sync_every: int) -> None:
     if not descriptors:
         return  # the node cancelled the file
     with open(descriptors[0], "wb", buffering=0) as file:
-        fd, unsynced = file.fileno(), 0
+        fd = file.fileno()
+        unsynced = 0
         while data := source.recv(CHUNK_BYTES):
             view = memoryview(data)
             while view:
@@ -68,13 +69,13 @@ def serve(source: socket.socket, sync_every: int) -> None:
 
 
 def _run_as_batch_job() -> None:
-    """Keep the same share of the CPU, but do not preempt the node whenever it sends more bytes."""
+    """Use SCHED_BATCH: keep the same share of the CPU, but do not preempt the node when it sends bytes."""
     if sys.platform == "linux" and os.sched_getscheduler(0) == os.SCHED_OTHER:
         os.sched_setscheduler(0, os.SCHED_BATCH, os.sched_param(0))
 
 
 def main() -> None:
-    """Standard input is the socket. The only argument is `sync_every`."""
+    """Write one file. Standard input is the socket, and the only argument is `sync_every`."""
     with suppress(OSError):  # a sandbox may forbid it
         _run_as_batch_job()
     serve(socket.socket(fileno=os.dup(0)), int(sys.argv[1]))

@@ -38,7 +38,10 @@ class KeptCopies:
         disk: Disk,
         start_task: Callable[[Callable[[], Awaitable[None]]], None],
     ) -> None:
-        self._server, self._log, self._disk, self._start_task = server, log, disk, start_task
+        self._server = server
+        self._log = log
+        self._disk = disk
+        self._start_task = start_task
         self._state = server.replication.last_copy
 
     @property
@@ -69,6 +72,7 @@ class KeptCopies:
             self._start_task(lambda: self._write(request, keys, file, path))
 
     def _free_path(self) -> Path:
+        """Return the first name for a copy that is not taken. Raises OSError if all are."""
         self.find()
         for path in self._paths:
             if not self._disk.exists(path):
@@ -76,7 +80,9 @@ class KeptCopies:
         raise OSError(errno.EEXIST, f"it has {len(self._paths)} copies already")
 
     def _open(self) -> SnapshotFile:
-        server, config = self._server, self._server.config
+        """Take a snapshot of the dataset, and start the writer of its temporary file. Raises OSError."""
+        server = self._server
+        config = server.config
         temporary = Path(config.dir) / f"{config.dbfilename}.kept-temp"
         self._disk.discard(temporary)  # the writer of a killed node may still have it open
         fields = basic_fields(server.keyspace) | provenance_fields(server.context, server.replication.history)
@@ -92,6 +98,7 @@ class KeptCopies:
         return file
 
     async def _write(self, request: KeepDataset, keys: int, file: SnapshotFile, path: Path) -> None:
+        """Write the snapshot, give it its final name durably, and report the result."""
         try:
             await file.write(self._server.config)
             file.rename(path)
@@ -104,6 +111,7 @@ class KeptCopies:
             file.abandon()  # does nothing after the rename
 
     def _succeeded(self, request: KeepDataset, keys: int, path: Path) -> None:
+        """Tell the operator where the copy is, and let the full sync or the deletion go ahead."""
         self.find()
         if request.relation is None:
             cause = f"{DRAINED} It has {keys} keys"
@@ -120,6 +128,7 @@ class KeptCopies:
         self._server.replication.end_keeping(may_go_on=True)
 
     def _failed(self, request: KeepDataset, keys: int, error: OSError) -> None:
+        """Report why there is no copy. The keys may go only if it was optional and had no place."""
         reason = f"cannot keep its {keys} keys aside in {self._server.config.dir}: {error.strerror or error}"
         may_go_on = request.is_optional and error.errno in NO_PLACE
         if request.relation is None:

@@ -84,7 +84,8 @@ def _load_last_snapshot(
     for index, key in loader.expired:
         server.propagation.send_to_replicas([(b"DEL", key)], index)
     expired = len(loader.expired)
-    server.rdb.keys_loaded, server.rdb.keys_expired = loader.loaded, expired
+    server.rdb.keys_loaded = loader.loaded
+    server.rdb.keys_expired = expired
     counts = f"keys loaded: {loader.loaded}, keys expired: {expired}"
     if loader.empty_keys:
         for key in loader.empty_keys:
@@ -107,7 +108,9 @@ def load_rdb(
     server: Server, path: Path, *, keep_expired: bool, disk: Disk | None = None
 ) -> Slices[RdbLoader]:
     """Load an RDB file and return the loader with its counts. Raises RdbError or OSError."""
-    config, keyspace, disk = server.config, server.keyspace, disk or Disk()
+    config = server.config
+    keyspace = server.keyspace
+    disk = disk or Disk()
     loader = RdbLoader(keyspace, keep_expired=keep_expired, verify_checksum=config.rdbchecksum)
     try:
         with disk.open_to_read(path) as file:

@@ -37,6 +37,7 @@ class NodesFile:
         self._tls_cluster = tls_cluster
         self.disk = disk
         self._locked_fd = -1
+        """The open descriptor of the current file, which holds the lock."""
         self._reserves = Reserves(path, disk)
         self._is_padded = False
         """Whether the current file is a former reserve, because the disk was full."""
@@ -46,6 +47,7 @@ class NodesFile:
 
     @property
     def is_durable(self) -> bool:
+        """Whether the last save has been fsynced."""
         return self._durable_saves == self._saves
 
     def load(self, warn: Callable[[str], None] = lambda _: None) -> SavedConfig | None:
@@ -72,7 +74,10 @@ class NodesFile:
         return saved
 
     def save(self, saved: SavedConfig, *, fsync: bool) -> None:
-        """Replace the file atomically, and durably if `fsync` is set."""
+        """Replace the file atomically, and durably if `fsync` is set.
+
+        On a full disk, the new contents go into a preallocated reserve file, always with an fsync.
+        """
         self.disk.check_responsive()
         data = format_config(saved, tls_cluster=self._tls_cluster)
         temporary = self.path.with_name(f"{self.path.name}.tmp-{os.getpid()}")
@@ -112,12 +117,14 @@ class NodesFile:
         return sync
 
     def _replace(self, fd: int, new: Path, data: bytes, *, fsync: bool) -> None:
+        """Write `data` to the open file `new`, lock it and rename it to nodes.conf. Close the old file."""
         self.disk.write_and_rename(fd, new, self.path, [data], fsync=fsync, prepare=self._lock)
         self.disk.close(self._locked_fd)
         self._locked_fd = fd
         self._is_padded = is_padded(data)
 
     def _lock(self, fd: int) -> None:
+        """Lock the file exclusively, or raise NodesFileError if another node has it."""
         try:
             fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 
 from shoal.cluster.bus.messages import Header
 from shoal.cluster.effects import (
+    BecomePrimary,
     CloseLink,
     ClusterStateChanged,
     Connect,
@@ -16,6 +17,7 @@ from shoal.cluster.effects import (
     PersistConfig,
     TopologyChanged,
 )
+from shoal.cluster.events import WinNotSaved
 from shoal.cluster.state.unsaved import SavedIdentity, Unsaved
 from shoal.node.runtime.disk.nodes_file import NodesFile, NodesFileError
 from shoal.node.server.state.effects import AppendToAof, FsyncAof
@@ -80,12 +82,14 @@ class NodesFileSaves:
         self._background_fsyncs = 0
         """How many have been requested. Only the last one ends the wait."""
         self._saved = SavedIdentity.of(cluster.view) if is_saved else None
+        """This node's identity as of the last durable save, or None if there has been none."""
         self._unsaved: Unsaved | None = None
         """Set while a durable save is overdue because the disk failed."""
         self._durable_version: int | None = None
         """The `view_version` of the last save, if that was durable."""
         self._clock = clock
         self._not_before = 0.0
+        """When the next rate-limited save, or the next retry, is allowed."""
         cluster.save_now = self.save_now
 
     def ask(self, *, fsync: bool, in_background: bool = False) -> None:
@@ -112,8 +116,15 @@ class NodesFileSaves:
         """Save first if the effect depends on it. Returns the part that is safe to perform, if any."""
         if isinstance(effect, INDEPENDENT):
             return effect
-        self.save_if_durable()
-        return effect if self._unsaved is None else self._unsaved.admit(effect)
+        if self._unsaved is None:  # a retry ends the turn, because queued packets may show an undone win
+            self.save_if_durable()
+        if self._unsaved is None:
+            return effect
+        if isinstance(effect, BecomePrimary) and effect.may_undo:
+            self.cluster.step(WinNotSaved())
+            if self.cluster.view.myself.is_replica:
+                return None
+        return self._unsaved.admit(effect)
 
     def end_turn(self) -> None:
         """Do a pending durable save before the turn's replies. Other saves are rate-limited."""
@@ -157,7 +168,11 @@ class NodesFileSaves:
         return header if header is None or self._unsaved is None else self._unsaved.correct(header)
 
     def _save(self) -> None:
-        """After CLUSTER RESET, the data files go first. A primary would claim the slots of their old keys."""
+        """Write nodes.conf now. A failure is recorded and retried later, not raised.
+
+        Success starts any background fsync, and releases the effects that a failed save has held back. After
+        CLUSTER RESET, the data files are replaced first: a primary would claim the slots of their old keys.
+        """
         try:
             if self.cluster.has_obsolete_files:
                 self.replace_data_files()
@@ -182,11 +197,13 @@ class NodesFileSaves:
             self.cluster.save_error = ""
             self.log.warning(f"{self.file.path} can be saved again.")
         if self._unsaved is not None:
-            waiting, self._unsaved = self._unsaved.waiting, None
+            waiting = self._unsaved.waiting
+            self._unsaved = None
             for effect in waiting:
                 self.cluster.apply(effect)
 
     async def _fsync(self, number: int) -> None:
+        """Fsync the last save in a thread, for request `number`. End the wait unless a later one exists."""
         try:
             if sync := self.file.sync_later():
                 await self.file.disk.in_background(sync)
@@ -197,6 +214,7 @@ class NodesFileSaves:
                 self._end_wait()
 
     def _end_wait(self) -> None:
+        """Wake the migrations, if they wait for nodes.conf to be durable."""
         if self.cluster.awaits_fsync:
             self.cluster.awaits_fsync = False
             self.on_fsynced()

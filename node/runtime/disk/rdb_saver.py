@@ -49,9 +49,12 @@ class RdbSaver:
         """The destination of the latest background save. CONFIG SET may have changed `path` since."""
         self._changes_at_start = 0
         self._failed_at = 0
-        """Seconds of the steady clock."""
+        """When the last save failed, in seconds of the steady clock."""
         self.sync_first: Callable[[], Callable[[], None] | None] = lambda: None
-        """The node sets this to `NodesFileSaves.sync_before_data`."""
+        """Returns the fsync of nodes.conf that must precede the snapshot's, if any.
+
+        The node sets this to `NodesFileSaves.sync_before_data`.
+        """
 
     @property
     def path(self) -> Path:
@@ -69,7 +72,8 @@ class RdbSaver:
             return None
         server = self.server
         self.server.rdb.in_progress_since = self.disk.system.steady_ms() // 1000
-        self.target, self._changes_at_start = self.path, server.keyspace.changes
+        self.target = self.path
+        self._changes_at_start = server.keyspace.changes
         try:
             self._running = SnapshotFile(
                 self._encoder(snapshot_fields(server.context, server.replication.stream)),
@@ -105,6 +109,7 @@ class RdbSaver:
         return save
 
     def _log_portability(self) -> None:
+        """Log a hint if the data has values that other servers cannot load."""
         if hint := data_hint(self.server.keyspace):
             self.log.notice(hint)
 
@@ -116,16 +121,19 @@ class RdbSaver:
             if first := self.sync_first():
                 with suppress(OSError):
                     await self.disk.in_background(first)
+            # Each wait may have let `abort` end this save.
             if self._running is save:
                 save.rename(self.target)
                 await self.disk.sync_directory_in_background(self.target.parent)
             if self._running is save:
-                self._running, reply = None, OK
+                self._running = None
+                reply = OK
                 self._succeeded(self._changes_at_start, save.encoder.copied)
                 self.log.notice("Background saving terminated with success")
         except OSError as error:
             if self._running is save:
-                self._running, reply = None, CommandError(f"ERR {error}")
+                self._running = None
+                reply = CommandError(f"ERR {error}")
                 self._failed(error)
         finally:
             if self._running is save:
@@ -138,6 +146,7 @@ class RdbSaver:
             self.server.blocked.end_wait(waiting, reply)
 
     def tick(self) -> None:
+        """Make the running save fail if its snapshot holds too much memory."""
         if self._running is not None:
             self._running.enforce(self._limit)
 
@@ -152,9 +161,9 @@ class RdbSaver:
             self.server.rdb.in_progress_since = None
 
     def replace(self) -> bool:
-        """After FLUSHALL, keep the running save and, with save points, the file from restoring old keys.
+        """After FLUSHALL, make sure that no snapshot brings the old keys back. Returns False on failure.
 
-        Returns False on failure.
+        This aborts the running save. With save points, it also replaces the file.
         """
         self.abort()
         return not self.server.config.save or self.save_now()
@@ -164,10 +173,8 @@ class RdbSaver:
         self.abort()
         server = self.server
         server.rdb.in_progress_since = self.disk.system.steady_ms() // 1000
-        changes, auxiliary = (
-            server.keyspace.changes,
-            snapshot_fields(server.context, server.replication.stream),
-        )
+        changes = server.keyspace.changes
+        auxiliary = snapshot_fields(server.context, server.replication.stream)
         if first := self.sync_first():
             with suppress(OSError):
                 self.disk.with_timeout(first)
@@ -189,7 +196,8 @@ class RdbSaver:
             self.server.cluster.snapshot_taken()
 
     def _encoder(self, auxiliary: dict[bytes, bytes]) -> SnapshotEncoder:
-        keyspace, config = self.server.keyspace, self.server.config
+        keyspace = self.server.keyspace
+        config = self.server.config
         return SnapshotEncoder.rdb(
             keyspace, auxiliary, checksum=config.rdbchecksum, compress=config.rdbcompression
         )
@@ -198,15 +206,17 @@ class RdbSaver:
         return self.path.with_name(f"temp-{pid}.rdb")
 
     def _succeeded(self, changes: int, copied: int) -> None:
+        """Record a successful save.
+
+        `changes` is `Keyspace.changes` at its start. `copied` is the size of the keys written early.
+        """
         state = self.server.rdb
         now = self.disk.system.steady_ms() // 1000
         started = now if state.in_progress_since is None else state.in_progress_since
         state.in_progress_since = None
-        state.last_save_time, state.saved_at, self.server.gates.last_save_ok = (
-            self.disk.system.unix_ms() // 1000,
-            now,
-            True,
-        )
+        state.last_save_time = self.disk.system.unix_ms() // 1000
+        state.saved_at = now
+        self.server.gates.last_save_ok = True
         state.last_save_seconds = now - started
         state.changes_saved = changes
         state.last_save_copied = copied
@@ -215,6 +225,7 @@ class RdbSaver:
         self.log.notice("DB saved on disk")
 
     def _failed(self, error: OSError) -> None:
+        """Record and log a failed save, which delays the next automatic one."""
         state = self.server.rdb
         state.in_progress_since = None
         self.server.gates.last_save_ok = False
@@ -225,7 +236,8 @@ class RdbSaver:
 
     def is_due(self) -> bool:
         """Whether a scheduled save, a retry or a save point should start now. Clears `save_scheduled`."""
-        state, server = self.server.rdb, self.server
+        server = self.server
+        state = server.rdb
         now = server.keyspace.steady_ms // 1000
         is_free = state.in_progress_since is None and server.aof.rewriting_since is None
         if not is_free or not server.rdb.can_snapshot or self.disk.watch.is_hung:

@@ -13,7 +13,8 @@ PRIVATE = 0o600
 
 class SharedFile:
     def __init__(self, nodes_conf: Path, disk: Disk) -> None:
-        self._path, self._disk = nodes_conf.with_name(f"{nodes_conf.name}.shared"), disk
+        self._path = nodes_conf.with_name(f"{nodes_conf.name}.shared")
+        self._disk = disk
 
     def __str__(self) -> str:
         return str(self._path)

@@ -19,6 +19,7 @@ BACKGROUND_SLICE_NS = 200_000
 """A background save takes steps for this long, because the cost of a byte varies widely between values."""
 
 ONE_KEY = 1
+"""A budget that any key uses up."""
 DELAY_POLL_SECONDS = 0.1
 """How often a pause checks whether CONFIG SET has shortened it."""
 
@@ -56,6 +57,7 @@ async def after_loading(config: Config, keys: int, system: System) -> None:
 
 
 async def _pause(microseconds: Callable[[], int], system: System) -> None:
+    """Sleep for a delay that may change meanwhile, and in any case yield to other tasks."""
     slept = 0.0
     while (left := microseconds() / 1_000_000 - slept) > 0:
         await system.sleep(min(left, DELAY_POLL_SECONDS))

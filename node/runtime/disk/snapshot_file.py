@@ -36,6 +36,7 @@ class SnapshotFile:
         self._unsent: deque[bytes] = deque()
         """The slice that the writer has yet to get, in parts. After a stall, it has all keys that changed."""
         self._taken_bytes = 0
+        """The bytes that the writer has been given."""
         self._excess: str | None = None
         """Why the writer was killed, if `enforce` did it."""
         with ExitStack() as on_failure:
@@ -57,7 +58,8 @@ class SnapshotFile:
         with self._abandon_on_error():
             if self._fd < 0:
                 raise OSError("it was given up")  # abandoned before this task first ran
-            writer, self._has_started = self.writer, True
+            writer = self.writer
+            self._has_started = True
             try:
                 while not self.encoder.done:
                     self._queue(background_slice(self.encoder, config, self._disk.system))
@@ -93,7 +95,10 @@ class SnapshotFile:
             await self.writer.accepted()
 
     def enforce(self, limit: CopyLimit) -> None:
-        """Make `write` fail if there are too many copies. They are freed at once, even if the disk hangs."""
+        """Make `write` fail if the encoded keys that wait in memory exceed the limit.
+
+        They are freed at once, even if the disk hangs.
+        """
         if (reason := limit.check(self.held_bytes, self._taken_bytes)) is not None:
             self._excess = reason
             self.encoder.stop()
@@ -120,6 +125,7 @@ class SnapshotFile:
             raise
 
     def _close(self) -> None:
+        """Stop the writer, and close the temporary file. This may be called more than once."""
         self._unsent.clear()
         if self._has_started:
             self.writer.kill()

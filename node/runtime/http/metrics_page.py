@@ -30,6 +30,7 @@ class MetricsPage:
         self._collected_at = self._paused_until = -math.inf
 
     async def get(self) -> Response:
+        """Return the metrics, from a collection that began no earlier than this request."""
         requested_at = trio.current_time()
         async with self._lock:
             if self._collected_at < requested_at:
@@ -38,11 +39,15 @@ class MetricsPage:
             return Response(self._body, content_type=CONTENT_TYPE)
 
     async def _collect(self) -> None:
-        started_at, cpu_seconds, parts = trio.current_time(), 0.0, []
+        """Run all collectors, yielding between them, and set a pause in proportion to their CPU time."""
+        started_at = trio.current_time()
+        cpu_seconds = 0.0
+        parts = []
         for collect in COLLECTORS:
             before = time.thread_time()
             parts.append(encode(collect(self._server)))
             cpu_seconds += time.thread_time() - before
             await trio.lowlevel.cancel_shielded_checkpoint()  # a cancelled request must not skip the pause
-        self._body, self._collected_at = b"".join(parts), started_at
+        self._body = b"".join(parts)
+        self._collected_at = started_at
         self._paused_until = started_at + min(cpu_seconds / MAX_CPU_SHARE, MAX_PAUSE_SECONDS)

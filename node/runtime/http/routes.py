@@ -25,17 +25,22 @@ def build_http_server(server: Server, log: Log) -> HttpServer:
 
 
 async def _health() -> Response:
-    """Succeeds whenever the event loop runs. A restart helps neither a node that loads nor one cut off."""
+    """Answer a liveness probe, which succeeds whenever the event loop runs.
+
+    A restart helps neither a node that is loading nor one that is cut off.
+    """
     return Response(b"ok\n")
 
 
 async def _probe(why_not: Callable[[Server], str | None], server: Server) -> Response:
+    """Answer with 200, or with 503 and the reason that `why_not` gives."""
     if reason := why_not(server):
         return Response(f"{reason}\n".encode(), HTTPStatus.SERVICE_UNAVAILABLE)
     return Response(b"ok\n")
 
 
 def _refusal(server: Server, address: str, _host: str) -> str | None:
+    """Return why a client at this address may read no page, or None if it may."""
     if server.client_limits.is_protected_from(address):
         return "This node is in protected mode. Set a password, or 'protected-mode no'."
     return None

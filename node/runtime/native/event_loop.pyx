@@ -8,6 +8,9 @@ piled up memory, and after each return from trio. A quick turn that has left eff
 Why it is safe: the loop asks when the next job is due before it sleeps, and every millisecond while it is
 busy. That job then gets a full turn. The only effect of a quick turn is the write to the AOF, which
 precedes the replies. If that fails or needs an fsync, the turn ends as a full one.
+
+Between turns, the loop serves the cluster bus and runs the periodic work. A routine batch of packets needs no
+turn at all. After any other work, the loop goes on as it does after a return from trio.
 """
 
 cimport cython
@@ -63,7 +66,7 @@ cdef enum:
 cdef class EventLoop:
     """The compiled counterpart of `Reactor.turn` and the loop around it."""
 
-    cdef object _reactor, _server, _expiry
+    cdef object _reactor, _server, _expiry, _periodic
     cdef NativeInput _input
     cdef QuickWrites _quick_writes
     cdef QuickStream _quick_stream
@@ -86,6 +89,7 @@ cdef class EventLoop:
     cdef int64_t _turn_ms, _unchecked_bytes
     cdef int64_t _yield_at_ns  # when a task is due; UNKNOWN after each full turn
     cdef int64_t _job_at_ns, _asked_at_ns  # the latter is UNKNOWN after Python has run
+    cdef bint _has_turned  # since `_asked_at_ns`
     # Not yet in the server's statistics
     cdef int64_t _quick_turns, _writes, _output_bytes, _replication_bytes, _total_ns, _longest_ns
 
@@ -94,7 +98,7 @@ cdef class EventLoop:
         self._connections, self._by_session = reactor.connections, reactor.by_session
         self._outgoing, self._poller = reactor.server.outgoing, Poller(reactor.epoll)
         self._read_buffer, self._readers = bytearray(2 * READ_SIZE), [None] * MAX_BATCH_COMMANDS
-        self._callbacks = reactor.callbacks
+        self._callbacks, self._periodic = reactor.callbacks, reactor.periodic
         self._expiry = reactor.server.jobs.only(reactor.server.active_expiry.run)
         self._quick_writes = QuickWrites(reactor.server, reactor.node)
         self._quick_stream = QuickStream(reactor.server, reactor.node, native_input.dispatcher)
@@ -106,11 +110,11 @@ cdef class EventLoop:
     def serve(self, double seconds, bint lingers, others):
         """Run turns until the `OtherTasks` are due. Return whether to linger next time.
 
-        While clients are busy, they and the jobs are checked only at intervals of `seconds`.
+        While clients are busy, the tasks, jobs and periodic work are checked only every `seconds`.
         """
-        cdef int64_t began_ns, free_ns, job_ns, now_ns = _steady_ns(), interval_ns = <int64_t>(seconds * 1e9)
+        cdef int64_t began_ns, job_ns, wait_ns, now_ns = _steady_ns(), interval_ns = <int64_t>(seconds * 1e9)
         cdef int64_t check_at_ns = now_ns + interval_ns
-        cdef int count
+        cdef int count, bus_fd = self._reactor.bus_fd
         self._needs_full_turn, self._wants_turn, self._yield_at_ns = True, self._server.wants_turn, UNKNOWN
         self._asked_at_ns = UNKNOWN
         # Only another task changes these.
@@ -121,22 +125,24 @@ cdef class EventLoop:
             else:
                 count = self._poller.collect()
             began_ns = _steady_ns()
+            if self._take_event(bus_fd, count):
+                count -= 1
+                self._serve_bus(others)
+                began_ns = self._count_time(began_ns)
             if not count and not self._wants_turn and (job_ns := self._until_job_ns(began_ns)):
-                free_ns = self._free_ns(others, began_ns)
-                if not (free_ns and self._poller.sleep(others.wakeup_fd, min(free_ns, job_ns))):
-                    lingers = False
-                    if free_ns <= job_ns or is_readable(others.wakeup_fd):
-                        break
-                    continue  # a job needs no pass through trio
-                now_ns = _steady_ns()
-                lingers, check_at_ns = now_ns - began_ns < LINGER_NS, now_ns + interval_ns
-                continue
+                wait_ns = min(self._free_ns(others, began_ns), job_ns, self._until_periodic_ns(began_ns))
+                if wait_ns and self._poller.sleep(others.wakeup_fd, wait_ns):
+                    now_ns = _steady_ns()
+                    lingers, check_at_ns = now_ns - began_ns < LINGER_NS, now_ns + interval_ns
+                    continue
+                lingers = False
+                if not self._may_stay(others, _steady_ns()):
+                    break
+                continue  # a job needs no pass through trio
             self._turn(count)
-            now_ns = _steady_ns()
-            self._total_ns += now_ns - began_ns
-            self._longest_ns = max(self._longest_ns, now_ns - began_ns)
+            now_ns = self._count_time(began_ns)
             if now_ns >= check_at_ns:
-                if not self._free_ns(others, now_ns) or is_readable(others.wakeup_fd):
+                if not self._may_stay(others, now_ns):
                     break
                 self._until_job_ns(now_ns)
                 check_at_ns = now_ns + interval_ns
@@ -144,10 +150,54 @@ cdef class EventLoop:
         self._prepare_for_python()
         return lingers
 
+    cdef int64_t _count_time(self, int64_t began_ns) noexcept:
+        """Count the time since then as that of a turn, because clients have waited. Return the time."""
+        cdef int64_t now_ns = _steady_ns()
+        self._total_ns += now_ns - began_ns
+        self._longest_ns = max(self._longest_ns, now_ns - began_ns)
+        return now_ns
+
+    cdef bint _take_event(self, int fd, int count) noexcept:
+        """Remove a descriptor from the poller's events. Return whether it was there."""
+        cdef int index, later
+        for index in range(count):
+            if self._poller.events[index].fd == fd:
+                for later in range(index + 1, count):
+                    self._poller.events[later - 1] = self._poller.events[later]
+                return True
+        return False
+
+    cdef int _serve_bus(self, others) except -1:
+        self._input.publish()
+        if not self._reactor.serve_bus():
+            self._forget_answers()
+        elif others.runnable:
+            self._yield_at_ns = UNKNOWN
+
+    cdef bint _may_stay(self, others, int64_t now_ns) except -1:
+        """Return whether no task needs to run. If so, run the periodic work that is due first."""
+        if not self._free_ns(others, now_ns) or is_readable(others.wakeup_fd):
+            return False
+        if self._until_periodic_ns(now_ns):
+            return True
+        self._input.publish()
+        self._periodic.run_due()
+        self._forget_answers()
+        return self._free_ns(others, self._count_time(now_ns)) > 0  # it may have stopped the node
+
+    cdef void _forget_answers(self) noexcept:
+        """Python has run between two turns, and may have changed anything."""
+        self._needs_full_turn = True
+        self._yield_at_ns = self._asked_at_ns = UNKNOWN
+
+    cdef int64_t _until_periodic_ns(self, int64_t now_ns) except -1:
+        cdef double left_ns = <double>self._periodic.next_at * 1e9 - now_ns
+        return <int64_t>min(max(left_ns, 0.0), MAX_STAY_MS * 1e6)
+
     cdef int64_t _free_ns(self, others, int64_t now_ns) except -1:
         """How long the loop may go on, unless `others.wakeup_fd` becomes readable."""
         if self._yield_at_ns == UNKNOWN:
-            free_ms = min(others.idle_seconds() * 1000, MAX_STAY_MS)
+            free_ms = 0 if self._reactor.has_stopped else min(others.idle_seconds() * 1000, MAX_STAY_MS)
             self._yield_at_ns = now_ns + <int64_t>(free_ms * 1e6)
         return max(self._yield_at_ns - now_ns, 0)
 
@@ -155,17 +205,19 @@ cdef class EventLoop:
         """How long no job needs a turn. If one does now, the next turn is a full one, and starts at once.
 
         A compiled handler can only add an expiry, so an answer holds for the pause between two expire cycles.
-        After that, only this one job is asked.
+        After that, only this one job is asked. Without a turn, the answer holds until the job is due.
         """
         cdef bint must_ask = self._asked_at_ns == UNKNOWN or now_ns >= self._job_at_ns
-        if not must_ask and now_ns >= self._asked_at_ns + EXPIRE_EVERY_NS // 2:
+        if not must_ask and self._has_turned and now_ns >= self._asked_at_ns + EXPIRE_EVERY_NS // 2:
             must_ask = self._reactor.ms_until_job(self._expiry) < (self._job_at_ns - now_ns) // 1_000_000
             self._asked_at_ns = now_ns
         if must_ask:
             self._job_at_ns = now_ns + <int64_t>min(self._reactor.ms_until_job(), MAX_STAY_MS) * 1_000_000
             self._asked_at_ns = now_ns
         cdef int64_t until_ns = self._job_at_ns
-        if self._asked_at_ns != now_ns:
+        if self._asked_at_ns == now_ns:
+            self._has_turned = False
+        elif self._has_turned:
             until_ns = min(until_ns, self._asked_at_ns + EXPIRE_EVERY_NS)
         if until_ns == now_ns:
             self._needs_full_turn = self._wants_turn = True
@@ -176,6 +228,7 @@ cdef class EventLoop:
         cdef bint is_full = self._needs_full_turn or self._has_piled_up()
         cdef bint ran_jobs = False
         cdef int index
+        self._has_turned = True
         if is_full:
             self._prepare_for_python()
             ran_jobs = self._server.begin_turn(*clock.both_ms())

@@ -3,8 +3,8 @@
 - Clients: start with `reactor.py`, the event loop. It uses `connection.py` and `without_epoll.py`.
 - Listening: `sockets.py` opens the configured addresses with `listener.py`; `client_listeners.py` rebinds.
   `shared_port/` is the one plain port that all nodes of a local cluster hold.
-- Cluster bus: `cluster_bus.py`, and `heartbeat.py` for the time during a long command.
-  `bus_guard.py` authenticates a link, with `secret_handshake.py`.
+- Cluster bus: `cluster_bus.py` drives each `bus_link.py`. `bus_dialing.py` opens a link, and `bus_guard.py`
+  authenticates it, with `secret_handshake.py`. `heartbeat.py` covers the time during a long command.
 - Replication: `primary_connection.py`. On the primary, a replica is an ordinary client.
 - MIGRATE: `migrate_connections.py` caches the connections; `migrate_exchange.py` speaks to the target.
 - Outbound connections: `dial.py`, and `resolver.py` for host names.

@@ -24,6 +24,12 @@ class BusGuard:
         self._certificates = certificates
         self._refusals = RefusalLog(log.warning)
         self._pace = trio.CapacityLimiter(HANDSHAKE_STEPS_PER_WAKE)
+        """Limits how many steps of inbound TLS handshakes compute between two turns."""
+
+    @property
+    def is_on(self) -> bool:
+        """Whether a new link has to authenticate."""
+        return bool(self._config.tls_cluster or self._config.cluster_secret)
 
     async def authenticate(
         self, sock: socket.socket, host: str | None
@@ -46,6 +52,7 @@ class BusGuard:
             raise
 
     async def _prove_secret(self, sock: socket.socket, *, is_dialler: bool) -> LinkSigner | None:
+        """Run the `cluster-secret` handshake and return the signer, or None if no secret is set."""
         secrets = [secret.encode("utf-8", "surrogateescape") for secret in self._config.cluster_secret]
         if not secrets:
             return None

@@ -29,12 +29,13 @@ class ClientListeners:
     """The listening sockets for clients. Only TCP sockets can be rebound."""
 
     def __init__(self, reactor: Reactor, sockets: Sockets, tls_clients: TlsClients) -> None:
-        self._reactor, self._tls_clients = reactor, tls_clients
+        self._reactor = reactor
+        self._tls_clients = tls_clients
         self._config = config = reactor.server.config
         self.serves_plain_clients = True
         """If not, `rebind` closes the plain ports."""
         self._ports: dict[str, _Port] = {}
-        """By the attribute of the directive that has the number."""
+        """By the name of the Config attribute that has the port's number."""
         for name, listening, start_accepting in (
             ("port", sockets.clients, partial(self._watch, ServerSession)),
             ("tls_port", sockets.tls, partial(self._start_task, tls_clients.accept)),
@@ -51,7 +52,8 @@ class ClientListeners:
         config = self._config
         moves = [(port, self._wanted_port(name)) for name, port in self._ports.items()]
         wanted = {number for _, number in moves if number}
-        moves.sort(key=lambda move: move[0].number not in wanted)  # one may have to give up its number first
+        # A port whose current number is wanted moves first, so that the number is free for another.
+        moves.sort(key=lambda move: move[0].number not in wanted)
         with ExitStack() as undo:
             for port, number in moves:
                 before = port.bind, port.number
@@ -60,6 +62,7 @@ class ClientListeners:
             undo.pop_all()
 
     def _wanted_port(self, name: str) -> int:
+        """Return the number on which this port should listen now, or 0 if it should be closed."""
         if name in ("cluster_plain_port", "cluster_plain_tls_port") and not self.serves_plain_clients:
             return 0
         return unshared_port(self._config, name)
@@ -83,17 +86,21 @@ class ClientListeners:
         self._tls_clients.accept(sock, kind=PlainSession)
 
     def _watch(self, kind: type[ServerSession], listening: socket.socket) -> None:
+        """Let the reactor accept the clients of a socket without TLS, as sessions of this kind."""
         self._reactor.register(listening, partial(self._accept_without_tls, kind, listening))
         if kind is ServerSession:
             self._reactor.client_listeners.add(listening.fileno())
 
     def _accept_without_tls(self, kind: type[ServerSession], listening: socket.socket) -> None:
-        reactor, limit = self._reactor, self._config.max_new_connections_per_cycle
+        """Accept a batch of clients. If descriptors or memory run out, stop accepting for a moment."""
+        reactor = self._reactor
+        limit = self._config.max_new_connections_per_cycle
         if not accept_some(listening, partial(reactor.accept, kind=kind), limit, ACCEPT_SECONDS):
             reactor.unregister(listening)
             reactor.nursery.start_soon(self._watch_later, kind, listening)
 
     async def _watch_later(self, kind: type[ServerSession], listening: socket.socket) -> None:
+        """Resume accepting after a pause, unless the socket has been closed meanwhile."""
         await trio.sleep(RETRY_AFTER_S)
         if listening.fileno() != -1:
             self._watch(kind, listening)
@@ -119,7 +126,9 @@ class _Port:
         self.number = 0
 
     def serve(self, sockets: list[socket.socket], bind: tuple[str, ...], number: int) -> None:
-        self.bind, self.number = bind, number
+        """Start accepting on these open sockets. Only the TCP ones are kept for a later `move`."""
+        self.bind = bind
+        self.number = number
         self._sockets = [sock for sock in sockets if sock.family != socket.AF_UNIX]
         for sock in sockets:
             self._start_accepting(sock)
@@ -149,6 +158,7 @@ class _Port:
         self.serve(opened, bind, number)
 
     def _close(self) -> None:
+        """Close the TCP sockets, and end the callback or task that accepts on each."""
         for sock in self._sockets:
             if sock.fileno() in self._reactor.callbacks:
                 self._reactor.unregister(sock)

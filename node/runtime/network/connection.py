@@ -31,6 +31,7 @@ class Connection:
         self.unsent: deque[bytes | bytearray | memoryview] = deque()
         """Output that the socket did not accept. It is sent before anything in the session's `out`."""
         self.awaits_writable = False
+        """Whether the reactor watches the socket for room to write."""
         self.at_eof = False
         """Whether the client has sent EOF. Its pending commands still run before the connection closes."""
 
@@ -75,8 +76,9 @@ class Connection:
             self.unsent.append(data if len(data) >= PIECE_BYTES else bytearray(data))
 
     def send_rest(self) -> bool:
-        """Send from `unsent` only. Return False if the peer is gone."""
-        unsent, budget = self.unsent, MAX_SEND_BYTES
+        """Send from `unsent` only, about MAX_SEND_BYTES at most. Return False if the peer is gone."""
+        unsent = self.unsent
+        budget = MAX_SEND_BYTES
         while unsent and budget > 0:
             data = unsent[0]
             try:
@@ -101,7 +103,8 @@ def pieces(out: Iterable[bytes]) -> Iterator[bytes]:
     for data in out:
         if size and size + len(data) > PIECE_BYTES:
             yield b"".join(short)
-            short, size = [], 0
+            short = []
+            size = 0
         if len(data) >= PIECE_BYTES:
             yield data
         else:

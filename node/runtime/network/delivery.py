@@ -21,7 +21,7 @@ def has_hung_up(sock: socket.socket) -> bool:
 
 
 def has_undelivered_output(sock: socket.socket) -> bool:
-    """Call this at EOF. False where the system does not tell.
+    """Whether a client that has sent EOF has missed some output. False if the system cannot tell.
 
     The client's FIN acknowledges all that it has received. A reset follows if it has left any of that unread.
     """
@@ -30,6 +30,7 @@ def has_undelivered_output(sock: socket.socket) -> bool:
             return True
         if sys.platform == "darwin":
             return sock.getsockopt(socket.SOL_SOCKET, _SO_NWRITE) > 0
+        # TIOCOUTQ yields the number of unacknowledged bytes, as a C int.
         return sock.family != socket.AF_UNIX and any(fcntl.ioctl(sock, termios.TIOCOUTQ, bytes(4)))
     except OSError:
         return False

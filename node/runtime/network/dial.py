@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 _MAX_TIMEOUT_MS = 2**31 - 1
 
 observers: list[Callable[[socket.socket], None]] = []
-"""They see each connection before its first command, as the object that lives as long as it does."""
+"""Callbacks for each new connection, before its first command. They get its final socket, after TLS."""
 
 
 async def dial(host: str, port: int, tls: TlsContext | None, *, source_ip: str = "") -> socket.socket:

@@ -46,6 +46,7 @@ class Heartbeat:
     ) -> None:
         self._blocking_io = blocking_io
         self._last_call: object | None = None
+        """The blocking file operation that the event loop was in at the last interval, if any."""
         self._blocked_intervals = 0
         """For how many intervals the event loop has been in that file operation."""
         self._warn = warn
@@ -56,6 +57,7 @@ class Heartbeat:
         self._is_stopped = False
         self._header: Header | None = None
         self._served_at = time.monotonic()
+        """When the event loop last served the bus."""
 
     def start(self) -> None:
         Thread(target=self._run, name="heartbeat", daemon=True).start()
@@ -87,6 +89,7 @@ class Heartbeat:
             self._send(encode_heartbeat(header))
 
     def _count_blocked_interval(self) -> None:
+        """Count the intervals that one file operation has blocked. Warn after a node timeout."""
         call = self._blocking_io.call
         if call is None or call is not self._last_call:
             self._last_call = call

@@ -24,6 +24,7 @@ from shoal.node.server.state.effects import MigrateKeys
 
 KEEP_CONNECTION_SECONDS = 10
 _NO_LINGER = struct.pack("ii", 1, 0)
+"""The value of SO_LINGER with which closing a socket sends a TCP reset."""
 
 Target = tuple[str, int]
 
@@ -45,6 +46,7 @@ class MigrateConnections:
         self.reactor = reactor
         self.nursery = nursery
         self._running: dict[Exchange, None] = {}
+        """An ordered set."""
         self._idle: dict[Target, list[TargetLink]] = defaultdict(list)
 
     def begin(self, request: MigrateKeys) -> None:
@@ -94,6 +96,7 @@ class MigrateConnections:
         self.reactor.finish_turn()
 
     def _start(self, exchange: Exchange, link: TargetLink) -> None:
+        """Begin an exchange on a connected link, and watch for room to write if the socket is full."""
         self._running[exchange] = None
         exchange.begin(link)
         if exchange.has_unsent:
@@ -119,7 +122,11 @@ class MigrateConnections:
             self._end(exchange, None)
 
     def _retry_or_fail(self, exchange: Exchange, failed: TargetFailed) -> None:
-        """Retry once on a new connection if possible. A cached one may have broken long ago."""
+        """Retry once on a new connection if possible. A cached one may have broken long ago.
+
+        A retry needs the keys to be still protected from writes (`is_held`). That ends if this node becomes a
+        replica.
+        """
         link = exchange.link
         if link is not None and exchange.may_retry and self.server.keys_in_flight.is_held(exchange.request):
             self._running.pop(exchange, None)
@@ -131,6 +138,10 @@ class MigrateConnections:
             self._end(exchange, failed)
 
     def _end(self, exchange: Exchange, failed: TargetFailed | None) -> None:
+        """Finish an exchange, and report to the server which keys are restored and which are in doubt.
+
+        The connection is cached for reuse, or reset if it has `failed`.
+        """
         self._running.pop(exchange, None)
         link = exchange.link
         if link is not None:
@@ -148,10 +159,15 @@ class MigrateConnections:
         self.server.keys_in_flight.finish(exchange.request, exchange.restored, error)
 
     def _count_idle(self) -> None:
+        """Update the statistic of cached connections."""
         self.server.statistics.migrate_links = sum(map(len, self._idle.values()))
 
     def _abort(self, link: TargetLink) -> None:
-        """A reset makes the target drop what it has not stored yet. That could overwrite a newer value."""
+        """Close a connection with a TCP reset.
+
+        The target then drops the keys that it has not stored yet, which could otherwise overwrite newer
+        values.
+        """
         with suppress(OSError):
             link.socket.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _NO_LINGER)
         self._close(link)

@@ -44,6 +44,7 @@ READ_SIZE = 64 * 1024
 KEYS_PER_BATCH = 64
 """Limits the size of one command, so that the target can serve other clients in between."""
 _NOTHING = object()
+"""What the reader returns for an incomplete reply."""
 
 
 class TargetFailed(Exception):  # noqa: N818
@@ -70,6 +71,7 @@ class _Batch(NamedTuple):
 
     keys: Sequence[MovingKey]
     has_valkey_form: bool = False
+    """Whether hashes with expiring fields were sent in Valkey's encoding."""
     is_packed: bool = True
     """Whether the command is RESTORE-KEYS."""
 
@@ -107,6 +109,7 @@ class TargetLink:
         self.has_restore_keys: bool | None = None
         """Whether the target has RESTORE-KEYS; None until known."""
         self.is_plain_port = False
+        """Whether the target has refused RESTORE-KEYS as a plain port. It then gets RESTORE."""
         self.reads_valkey_form = False
         """Whether the target rejected Redis's encoding of hashes with expiring fields."""
 
@@ -174,7 +177,11 @@ class Exchange:
         return None if self._error is None else f"ERR Target instance replied with error: {self._error}"
 
     def begin(self, link: TargetLink) -> None:
-        """Start sending the unconfirmed keys over `link`."""
+        """Start the exchange on `link`, or start it again after another link has broken.
+
+        The unconfirmed keys follow the setup commands at once, unless the reply to CLUSTER MYID or COMMAND
+        INFO is needed first.
+        """
         self.link = link
         link.exchange = self
         self._awaited.clear()
@@ -197,7 +204,11 @@ class Exchange:
         self._send(commands)
 
     def advance(self) -> None:
-        """Send and receive as much as the socket allows. Raises TargetFailed if the connection broke."""
+        """Send and receive as much as the socket allows. Raises TargetFailed if the connection broke.
+
+        Once all replies have arrived, the next round is sent: the keys if they have waited for the setup,
+        else the keys of rejected batches, else the value checks, else the deletions of the placeholders.
+        """
         if self._unsent:
             self._send_some()
         if self._failed_to_send:
@@ -210,10 +221,12 @@ class Exchange:
         elif not self._has_sent_keys:
             self._send(self._encode_unconfirmed())
         elif self._refused:
-            refused, self._refused = self._refused, []
+            refused = self._refused
+            self._refused = []
             self._send(self._encode_singly(refused))
         elif self._present:
-            present, self._present = self._present, []
+            present = self._present
+            self._present = []
             self._send(self._encode_checks(present))
         elif self._placeholders:
             self._send([self._encode_deletion(key) for key in self._placeholders])
@@ -221,7 +234,7 @@ class Exchange:
         self.deadline = self._clock() + self.timeout_seconds
 
     def abandon_link(self) -> None:
-        """Give up the replies that the current connection still owes."""
+        """Give up the current connection. The keys that it has not answered may have been stored."""
         self.link = None
         for sent in self._awaited:
             if isinstance(sent, _Batch):
@@ -233,13 +246,16 @@ class Exchange:
     # --- sending -----------------------------------------------------------------------------------
 
     def _encode_control(self, control: _Control, *argv: bytes) -> bytes:
+        """Encode a command without keys. Like each `_encode` method, add its reply to `_awaited`."""
         self._awaited.append(control)
         return encode_command(argv)
 
     def _encode_unconfirmed(self) -> list[bytes]:
         """Encode the commands for all unconfirmed keys."""
         assert self.link is not None
-        self._has_sent_keys, done, request = True, set(self.restored), self.request
+        self._has_sent_keys = True
+        done = set(self.restored)
+        request = self.request
         keys = [moving for moving in request.keys if moving.key not in done]
         commands = []
         if request.doubts and self.link.has_restore_keys:
@@ -254,6 +270,7 @@ class Exchange:
         return b"RESTORE-ASKING" if self.is_cluster and not self.link.is_plain_port else b"RESTORE"
 
     def _encode_tombstone(self, key: bytes) -> bytes:
+        """Encode a tombstone's deletion, or if it is conditional, a placeholder that lives for 1 ms."""
         assert self.link is not None
         if key not in self.request.conditional:
             return self._encode_deletion(key)
@@ -263,6 +280,7 @@ class Exchange:
         return encode_command((self._restore_command, key, b"1", dump(b"")))
 
     def _encode_deletion(self, key: bytes) -> bytes:
+        """Encode a RESTORE that deletes the key, because its absolute expiry time has long passed."""
         self._awaited.append(_Deletion(key))
         return encode_command((self._restore_command, key, b"1", dump(b""), b"REPLACE", b"ABSTTL"))
 
@@ -270,7 +288,8 @@ class Exchange:
         """Encode one command per key. Targets other than Shoal get RESTORE, which every version has."""
         assert self.link is not None
         command = self._restore_command
-        for_valkey, replace = self.link.reads_valkey_form, self.request.replace
+        for_valkey = self.link.reads_valkey_form
+        replace = self.request.replace
         for moving in keys:
             self._awaited.append(_Batch((moving,), for_valkey, bool(self.link.has_restore_keys)))
             if self.link.has_restore_keys:
@@ -291,6 +310,7 @@ class Exchange:
         return [encode_command(pack(part, replace=self.request.replace)) for part in parts]
 
     def _encode_checks(self, present: Sequence[_ValueCheck]) -> Iterable[bytes]:
+        """Encode a DUMP for each key that the target already has, to compare the values."""
         for check in present:
             if self.is_cluster:
                 yield self._encode_control(_Control.ASKING, b"ASKING")
@@ -298,11 +318,13 @@ class Exchange:
             yield encode_command((b"DUMP", check.moving.key))
 
     def _send(self, commands: Iterable[bytes]) -> None:
+        """Start sending a round of commands, and restart the timeout. The last round must be fully sent."""
         self.deadline = self._clock() + self.timeout_seconds
         self._unsent = memoryview(b"".join(commands))
         self._send_some()
 
     def _send_some(self) -> None:
+        """Send until the socket is full. An error is only recorded, for `advance` to raise."""
         assert self.link is not None
         try:
             while self._unsent:
@@ -315,6 +337,7 @@ class Exchange:
     # --- receiving ---------------------------------------------------------------------------------
 
     def _receive_some(self) -> None:
+        """Read once, and handle each complete reply. Raises TargetFailed on EOF or an error."""
         assert self.link is not None
         reader = self.link.reader
         try:
@@ -330,6 +353,7 @@ class Exchange:
             raise TargetFailed(READ_ERROR) from None
 
     def _handle_reply(self, reply: object) -> None:
+        """Match a reply with the oldest unanswered command, and record its outcome."""
         assert self.link is not None
         sent = self._awaited.popleft()
         is_error = isinstance(reply, hiredis.ReplyError)
@@ -373,9 +397,14 @@ class Exchange:
             self._setup_failed = True
 
     def _handle_refusal(self, batch: _Batch, refusal: str) -> None:
+        """Handle the error reply to a batch: resend its keys singly, compare values, or keep the error.
+
+        Values are compared after BUSYKEY for a key that an earlier attempt may have stored.
+        """
         assert self.link is not None
         if batch.is_packed and KnownError.NOT_ON_PLAIN_PORT.matches(refusal):
-            self.link.is_plain_port, self.link.has_restore_keys = True, False
+            self.link.is_plain_port = True
+            self.link.has_restore_keys = False
             self._refused += batch.keys
         elif len(batch.keys) > 1 or self._wants_other_form(batch, refusal):
             self._refused += batch.keys
@@ -385,7 +414,10 @@ class Exchange:
             self._error = self._error or refusal
 
     def _wants_other_form(self, batch: _Batch, refusal: str) -> bool:
-        """Whether the target may be Valkey, which has its own encoding of hashes with expiring fields."""
+        """Return whether to resend a refused key in Valkey's encoding, and if so switch the link to it.
+
+        Valkey has its own encoding of hashes with expiring fields, and refuses Redis's with a checksum error.
+        """
         assert self.link is not None
         if refusal != WRONG_CHECKSUM or batch.has_valkey_form or not has_deadlines(batch.keys[0].value):
             return False

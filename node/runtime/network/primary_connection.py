@@ -53,6 +53,7 @@ class PrimaryConnection:
         self._reactor = reactor
         self.nursery = nursery
         self._scopes: dict[int, trio.CancelScope] = {}
+        """Cancels the task of each connection that is still wanted, by the ID of its link."""
         self._sockets: dict[int, socket.socket] = {}
         self.unreachable_ports: set[int] = set()
         """The ports of the nodes behind a simulated partition."""
@@ -79,7 +80,10 @@ class PrimaryConnection:
             scope.cancel()
 
     def send(self, effect: SendToPrimary) -> None:
-        """Send without buffering. A replica sends a few dozen bytes a second, so a full socket is dead."""
+        """Send to the primary without buffering, and end the connection if the socket is full.
+
+        A replica sends a few dozen bytes a second, so a full socket means a dead connection.
+        """
         sock = self._sockets.get(effect.link)
         if sock is None or effect.link not in self._scopes:
             return
@@ -94,7 +98,12 @@ class PrimaryConnection:
     # --- the connection's task ---------------------------------------------------------------------
 
     async def _run(self, effect: OpenPrimaryLink, scope: trio.CancelScope) -> None:
-        link, reason = effect.link, "the primary closed the connection"
+        """Connect after the effect's delay, and read until the connection ends.
+
+        The primary link is then told the reason, unless it has closed the connection itself.
+        """
+        link = effect.link
+        reason = "the primary closed the connection"
         with scope:
             try:
                 await self._system.sleep(effect.delay_ms / 1000)
@@ -112,6 +121,7 @@ class PrimaryConnection:
             self._turn(link, lambda primary_link: primary_link.closed(reason))
 
     async def _connect(self, host: str, port: int) -> socket.socket:
+        """Dial the primary. Raises OSError, UnicodeError or trio.TooSlowError."""
         if port in self.unreachable_ports:
             raise OSError(errno.EHOSTUNREACH, "partitioned")
         config = self.server.config
@@ -125,6 +135,7 @@ class PrimaryConnection:
         return sock
 
     async def _read(self, link: int, sock: socket.socket) -> None:
+        """Read the handshake and any snapshot in this task, then hand the stream over to the reactor."""
         while link in self._scopes:
             primary_link = self.server.replication.link_by_id(link)
             if primary_link is not None and primary_link.is_connected:
@@ -151,6 +162,10 @@ class PrimaryConnection:
             has_ended.set()
 
         def read() -> bool | SteadyStream:
+            """Read and apply one piece of the stream. Return False if the turn must end in full.
+
+            True lets the turn stay quick. A `SteadyStream` also lets the compiled loop do the next reads.
+            """
             if link not in self._scopes or has_ended.is_set():
                 return False
             try:
@@ -178,7 +193,7 @@ class PrimaryConnection:
             raise errors[0]
 
     def _apply(self, primary_link: PrimaryLink, data: bytes) -> bool:
-        """Returns whether this has left nothing for the end of the turn but output."""
+        """Apply a piece of the stream. Return whether only output is left for the end of the turn."""
         had_effects = bool(self.server.effects)
         if not primary_link.received(data) or had_effects:
             return False
@@ -193,6 +208,7 @@ class PrimaryConnection:
         return max(self._keys_loaded() - before, 0)
 
     def _keys_loaded(self) -> int:
+        """Return how many keys of the incoming snapshot are loaded, or 0 outside a full sync."""
         primary_link = self.server.replication.primary_link
         incoming = primary_link.incoming if primary_link is not None else None
         return incoming.loader.loaded if incoming is not None else 0

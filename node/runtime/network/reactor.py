@@ -3,6 +3,7 @@
 A task per client would cost a wake-up and a scheduling round per request. Instead, one epoll object holds all
 client sockets. trio waits for it like any other descriptor, so other tasks run between turns.
 `without_epoll.py` stands in for it on other systems. `runtime/native/event_loop.pyx` is the compiled loop.
+For the same reason, this loop serves the cluster bus and runs the periodic work, both between its turns.
 
 Back-pressure bounds each client's memory without disconnecting it:
 
@@ -19,7 +20,7 @@ import socket
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from gc import get_count
-from time import perf_counter, perf_counter_ns
+from time import monotonic, perf_counter, perf_counter_ns
 from typing import Protocol
 
 import trio
@@ -29,9 +30,10 @@ from shoal.node.runtime.disk.aof_appender import AofAppender
 from shoal.node.runtime.network.connection import READ_SIZE, Connection
 from shoal.node.runtime.network.listener import address_of, keep_alive
 from shoal.node.runtime.network.without_epoll import HAS_EPOLL, READABLE, WRITABLE, Poller, new_poller
+from shoal.node.runtime.periodic import Periodic, PeriodicRunner
 from shoal.node.runtime.process.garbage_collector import END_OF_TURN_THRESHOLD
 from shoal.node.runtime.process.other_tasks import OtherTasks
-from shoal.node.runtime.system import SYSTEM, System
+from shoal.node.runtime.system import SYSTEM, System, let_links_read
 from shoal.node.server.client_input import LARGE_READ_BYTES
 from shoal.node.server.clients.client_limits import exceeds_unauthenticated_limit
 from shoal.node.server.clients.reserve import TOO_MANY_CLIENTS
@@ -62,6 +64,8 @@ MAX_ALARM_MS = 2000
 
 ONLY_HANG_UP = 0
 """epoll reports a hang-up even with an empty event mask."""
+
+NO_BUS = -1
 
 READ_AHEAD_BYTES = 32 * 1024 * 1024
 """The most that is read from a client whose commands cannot run yet."""
@@ -98,31 +102,38 @@ class Reactor:
         self.callbacks: dict[int, Callable[[], object]] = {}
         """The callbacks of sockets that are not clients, by file descriptor."""
         self.client_listeners: set[int] = set()
-        """Those of these sockets on which the compiled loop may accept clients itself."""
+        """The listening sockets in `callbacks` on which the compiled loop may accept clients itself."""
         self.muted: set[Connection] = set()
         """Clients that are not read for now."""
         self.epoll = poller or new_poller()
         self.allows_quick_turns = True
-        """If False, every turn of the compiled loop ends with `finish_turn`."""
+        """Whether the compiled loop may skip `finish_turn` after a simple turn, a *quick* one."""
         self.is_idle = False
         """If so, the node must see every turn. See `idle_mode.py`."""
         self.before_turn: Callable[[Iterable[tuple[int, int]]], None] | None = None
         """Set while an embedded node follows its owner's clock. The compiled loop then stays unused."""
         self._alarm: trio.CancelScope | None = None
         """Ends the wait for input, while there is one."""
+        self.periodic = PeriodicRunner(self._advance_alarm)
+        self.has_stopped = False
+        self.bus_fd = NO_BUS
+        self.serve_bus: Callable[[], bool] = lambda: True
+        """Called while `bus_fd` is readable. Returns True if it has done no more than answer pings."""
         server.context.has_hung_up = self._has_hung_up
         self._event_loop: EventLoop | None = None
         if HAS_EPOLL and poller is None and server.native_input is not None:
             self._event_loop = EventLoop(self, server.native_input)
 
     async def run(self) -> None:
-        """Serve until cancelled."""
-        server, lingers = self.server, False
+        """Serve until cancelled: yield to trio or sleep, run turns for a while, then do any periodic work."""
+        server = self.server
+        lingers = False
         others = OtherTasks(server.statistics, trio.lowlevel.current_task())
         trio.lowlevel.add_instrument(others)
+        await let_links_read()  # `others` has missed the tasks that are scheduled already
         while True:
             left = perf_counter()
-            if lingers or server.wants_turn:
+            if lingers or server.wants_turn or self.periodic.is_due():
                 await trio.lowlevel.checkpoint()
                 lingers &= perf_counter() - left < LINGER_SECONDS  # busy tasks can use the time
             else:
@@ -132,22 +143,47 @@ class Reactor:
                 lingers = self._event_loop.serve(STAY_SECONDS, lingers, others)
             else:
                 lingers = self._serve(STAY_SECONDS, lingers)
-                while lingers and others.are_idle():
+                while lingers and others.are_idle() and not self.periodic.is_due():
                     lingers = self._serve(STAY_SECONDS, lingers)
+            if self.periodic.is_due():
+                self.periodic.run_due()
+
+    def start_periodic(self, periodic: Periodic) -> None:
+        self.periodic.start(periodic)
+
+    def add_bus(self, fd: int, serve: Callable[[], bool]) -> None:
+        """Serve the cluster bus from now on."""
+        self.bus_fd = fd
+        self.serve_bus = serve
+        self.epoll.register(fd, READABLE)
+
+    def stop(self) -> None:
+        """End the periodic work and the bus at once, and return to trio. The caller cancels `run`."""
+        self.has_stopped = True
+        self.periodic.stop()
+        self.serve_bus = lambda: False
 
     async def _sleep(self) -> None:
-        """Wait for input, or until a job needs a turn."""
+        """Wait for input, or until a job or periodic work is due."""
         self._alarm = alarm = trio.CancelScope()
         self._set_alarm(alarm)
+        self._advance_alarm()
         with alarm:
             await trio.lowlevel.wait_readable(self.epoll.fileno())
         self._alarm = None
-        if alarm.cancelled_caught:
+        if alarm.cancelled_caught and not self.ms_until_job():
             self.turn([])
 
     def _set_alarm(self, alarm: trio.CancelScope) -> None:
+        """Make the sleep end when the next job is due, if that is soon or the ticks are paused."""
         if (wait_ms := self.ms_until_job()) < MAX_ALARM_MS or self.server.cron_is_paused:
             alarm.deadline = min(alarm.deadline, trio.current_time() + wait_ms / 1000)
+
+    def _advance_alarm(self) -> None:
+        """End the current sleep, if there is one, when periodic work is due."""
+        if self._alarm is not None:
+            deadline = trio.current_time() + self.periodic.next_at - monotonic()
+            self._alarm.deadline = min(self._alarm.deadline, deadline)
 
     def ms_until_job(self, jobs: Schedule | None = None) -> int:
         """How long no job needs a turn. The job's own millisecond counts, so that no timeout is short."""
@@ -160,6 +196,9 @@ class Reactor:
         while perf_counter() < until:
             wants_turn = server.wants_turn
             ready = self.epoll.poll(LINGER_SECONDS if lingers and not wants_turn else 0)
+            if self.bus_fd != NO_BUS and (self.bus_fd, READABLE) in ready:
+                ready.remove((self.bus_fd, READABLE))
+                self.serve_bus()
             if not ready and not wants_turn:
                 return False
             began_ns = perf_counter_ns()
@@ -227,7 +266,8 @@ class Reactor:
         A turn per 64 KiB would cost more than the copying. This is skipped while earlier commands wait: new
         input would be buffered instead of parsed, so the parser's count of missing bytes would be stale.
         """
-        session, budget = connection.session, LARGE_READ_BYTES
+        session = connection.session
+        budget = LARGE_READ_BYTES
         while budget > 0 and session.parser.lacking and not session.closing and not session.has_input:
             try:
                 data = connection.receive(min(session.parser.lacking, budget))
@@ -281,6 +321,7 @@ class Reactor:
         return keyspace.is_propagating or is_freeing or get_count()[0] > END_OF_TURN_THRESHOLD
 
     def _send_replies(self) -> None:
+        """Send the output of each session in `Server.outgoing`, and empty that."""
         if self._event_loop is not None:
             self._event_loop.send_replies()
             return
@@ -291,11 +332,9 @@ class Reactor:
 
     def send(self, session: Session) -> bool:
         """Send a client's output. Return whether its socket took all of it."""
-        connection, statistics, pending = (
-            self.by_session.get(session.id),
-            self.server.statistics,
-            session.out_bytes,
-        )
+        connection = self.by_session.get(session.id)
+        statistics = self.server.statistics
+        pending = session.out_bytes
         if connection is None:
             session.out.clear()
             return False
@@ -331,7 +370,8 @@ class Reactor:
         Only output from earlier turns is sent here. Output from this turn may acknowledge a write that is not
         on disk yet.
         """
-        server, session = self.server, connection.session
+        server = self.server
+        session = connection.session
         pending = session.out_bytes
         if not connection.send_rest():
             self._close(connection)
@@ -377,7 +417,9 @@ class Reactor:
         self._watch(connection)
 
     def _mute_flooding_clients(self) -> None:
-        deferred, self.server.client_limits.deferred = self.server.client_limits.deferred, []
+        """Stop reading from the clients whose deferred input exceeds the read-ahead limit."""
+        deferred = self.server.client_limits.deferred
+        self.server.client_limits.deferred = []
         for session in deferred:
             if len(session.read_ahead) > _read_ahead_limit(session) and session.id in self.by_session:
                 self._mute(self.by_session[session.id])
@@ -397,6 +439,7 @@ class Reactor:
     def handle_eof(self, connection: Connection) -> None:
         """Handle EOF. Pending commands still run and get replies, but a blocked client is closed."""
         session = connection.session
+        # With `at-least-once-pops`, an orderly close acknowledges the pops whose replies were delivered.
         may_acknowledge = session.unreceived_pops is not None and not (connection.at_eof or session.closing)
         if may_acknowledge and not self._system.has_undelivered_output(connection.socket):
             if session.forwarding is None:
@@ -415,7 +458,7 @@ class Reactor:
                 session.forwarding.input_ended()
 
     def _give_up(self, connection: Connection) -> None:
-        """A command has begun to wait after its client's EOF. The earlier replies are still sent."""
+        """Drop a command that has blocked after its client's EOF. Close once earlier replies are sent."""
         session = connection.session
         self.server.blocked.forget(session)
         session.close_after_reply()
@@ -436,7 +479,8 @@ class Reactor:
         kind: type[ServerSession] = ServerSession,
     ) -> Session | None:
         """Adopt a connected, non-blocking socket as a client, or reject it with an error reply."""
-        address, seconds = address_of(sock, peer=True), self.server.config.tcp_keepalive
+        address = address_of(sock, peer=True)
+        seconds = self.server.config.tcp_keepalive
         if seconds and not address.endswith(UNIX_SOCKET_PORT):
             with suppress(OSError):  # the peer may have disconnected
                 keep_alive(sock, seconds)
@@ -450,7 +494,7 @@ class Reactor:
         adopt: Callable[[socket.socket, Session], Connection] = Connection,
         kind: type[ServerSession] = ServerSession,
     ) -> Session | None:
-        """`accept` for a socket that has its options. Below `maxclients`, this needs no full turn."""
+        """Like `accept`, for a socket whose options are set. Below `maxclients`, this needs no full turn."""
         server = self.server
         if self._system.is_kept_for_files(sock):
             server.statistics.connections_rejected += 1
@@ -466,7 +510,7 @@ class Reactor:
             self.finish_turn()
             is_full = server.client_limits.is_full and server.gates.shares_state and kind is ServerSession
         session = server.connect(address, local_address, kind)
-        if is_full:
+        if is_full:  # let it in above `maxclients`, as one of the reserved connections
             server.client_limits.reserve.admit(session, server.dispatcher.execute_here)
         self.add(adopt(sock, session))
         return session
@@ -486,6 +530,7 @@ class Reactor:
         self.epoll.modify(connection.fd, events)
 
     def _close(self, connection: Connection) -> None:
+        """Close a client's socket and disconnect its session, unless that has been done."""
         if self.connections.pop(connection.fd, None) is None:
             return
         self.muted.discard(connection)
@@ -519,18 +564,25 @@ class Reactor:
 
 
 def _outlasts_input(session: Session) -> bool:
+    """Whether a command goes on after its client's EOF: one that runs in steps, or a forwarded one."""
     return outlasts_input(session) or (session.forwarding is not None and session.forwarding.is_waiting)
 
 
 def _waits_to_run(session: Session) -> bool:
+    """Whether the client is blocked before its command has had any effect."""
     reasons = BlockReason.KEYS, BlockReason.PAUSE, BlockReason.OUTAGE, BlockReason.MIGRATE
     return session.blocked is not None and session.blocked.reason in reasons
 
 
 def _is_done(session: Session) -> bool:
+    """Whether a client has no input left to run, no output to send and no command in progress."""
     return not (session.has_input or session.out_bytes or _outlasts_input(session))
 
 
 def _read_ahead_limit(session: Session) -> int:
-    """The source of a migration waits when its socket is full, so its keys need not pile up here."""
+    """Return how much input to buffer for a client whose commands cannot run yet.
+
+    It is little before authentication, and for the source of a migration, which waits when its socket is
+    full.
+    """
     return READ_SIZE if session.must_authenticate or session.is_migration_source else READ_AHEAD_BYTES

@@ -41,6 +41,7 @@ class Resolver(trio.abc.HostnameResolver):
         proto: int = 0,
         flags: int = 0,
     ) -> list[Any]:
+        """Look up a host, or wait for the result of the same query if that is already running."""
         query = (host, port, family, type, proto, flags)
         lookup = self._running.get(query)
         if lookup is None:
@@ -52,6 +53,7 @@ class Resolver(trio.abc.HostnameResolver):
         return list(lookup.addresses)
 
     async def _look_up(self, query: tuple[Any, ...], lookup: _Lookup) -> None:
+        """Run one query in a thread, store its addresses or error in `lookup`, and wake the waiters."""
         try:
             lookup.addresses = await trio.to_thread.run_sync(
                 socket.getaddrinfo, *query, abandon_on_cancel=True, limiter=self._threads

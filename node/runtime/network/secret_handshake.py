@@ -16,7 +16,7 @@ _WRONG_SECRET = "the peer has a different cluster-secret"
 
 
 async def as_dialler(sock: socket.socket, secrets: Sequence[bytes]) -> LinkSigner:
-    """Prove the first secret."""
+    """Run the handshake on an outbound link, with the first secret. Return the link's signer."""
     ours = GREETING + os.urandom(NONCE_BYTES)
     _send(sock, ours)
     theirs = _checked_greeting(await _receive(sock, GREETING_BYTES))
@@ -28,7 +28,10 @@ async def as_dialler(sock: socket.socket, secrets: Sequence[bytes]) -> LinkSigne
 
 
 async def as_listener(sock: socket.socket, secrets: Sequence[bytes]) -> LinkSigner:
-    """Accept any of the secrets, so that they can be rotated one node at a time."""
+    """Run the handshake on an inbound link. Return the link's signer.
+
+    Any of the secrets is accepted, so that they can be rotated one node at a time.
+    """
     theirs = _checked_greeting(await _receive_from_dialler(sock, GREETING_BYTES))
     ours = GREETING + os.urandom(NONCE_BYTES)
     _send(sock, ours)
@@ -42,7 +45,10 @@ async def as_listener(sock: socket.socket, secrets: Sequence[bytes]) -> LinkSign
 
 
 async def _receive_from_dialler(sock: socket.socket, size: int) -> bytes:
-    """A listener closes the link to refuse. A dialler does so only if it no longer needs it."""
+    """Like `_receive`, but raise ConnectionAbortedError if the peer hangs up without sending.
+
+    That is no failure to authenticate: a dialler closes a link only if it no longer needs it.
+    """
     if not (received := await _receive(sock, size)):
         raise ConnectionAbortedError("the peer has hung up")
     return received

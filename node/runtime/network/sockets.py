@@ -105,12 +105,14 @@ def open_sockets(config: Config) -> Sockets:
 
 
 def listen_for_clients(config: Config, bind: tuple[str, ...], port: int) -> list[socket.socket]:
-    """TCP sockets at these addresses; none for port 0. ListeningFailed leaves nothing open."""
+    """Listen on TCP at these addresses, unless `port` is 0. ListeningFailed leaves nothing open."""
     return _listen(config, bind, port, config.tcp_keepalive) if port else []
 
 
 def _listen_unix(config: Config) -> socket.socket:
-    path, group = config.unixsocket, config.unixsocketgroup
+    """Listen on `unixsocket`, or raise ListeningFailed."""
+    path = config.unixsocket
+    group = config.unixsocketgroup
     try:
         return listen_unix(path, config.unixsocketperm, config.tcp_backlog, group)
     except LookupError:
@@ -122,7 +124,7 @@ def _listen_unix(config: Config) -> socket.socket:
 def _listen(
     config: Config, bind: tuple[str, ...], port: int, client_keepalive: int | None = None
 ) -> list[socket.socket]:
-    """One socket per bind address. A leading `-` marks an address that may be missing.
+    """Open one listening socket per bind address. A leading `-` marks an address that may be missing.
 
     An address that is in use always fails: clients that connect to it would reach another server.
     """

@@ -15,7 +15,7 @@ LOG_INTERVAL_SECONDS = 10
 
 
 class UnknownPeers:
-    """The cancel scopes of the connections on one port whose peers are not known yet.
+    """The connections on one port whose peers are not known yet, each as the function that closes it.
 
     A real peer identifies itself at once. So at the limit the oldest connection is closed. Refusing the
     newest would let idle connections lock everyone out.
@@ -26,20 +26,21 @@ class UnknownPeers:
         if descriptors != resource.RLIM_INFINITY:
             limit = min(limit, int(descriptors * SHARE_OF_DESCRIPTORS))
         self._limit = limit
-        self._scopes: OrderedDict[trio.CancelScope, None] = OrderedDict()
+        self._closers: OrderedDict[Callable[[], None], None] = OrderedDict()
 
-    def add(self, scope: trio.CancelScope) -> None:
-        if len(self._scopes) >= self._limit:
+    def add(self, close: Callable[[], None]) -> None:
+        """Track a new connection. At the limit, close the oldest first."""
+        if len(self._closers) >= self._limit:
             self.close_oldest()
-        self._scopes[scope] = None
+        self._closers[close] = None
 
     def close_oldest(self) -> None:
-        if self._scopes:
-            oldest, _ = self._scopes.popitem(last=False)
-            oldest.cancel()
+        if self._closers:
+            close, _ = self._closers.popitem(last=False)
+            close()
 
-    def discard(self, scope: trio.CancelScope) -> None:
-        self._scopes.pop(scope, None)
+    def discard(self, close: Callable[[], None]) -> None:
+        self._closers.pop(close, None)
 
 
 class RefusalLog:
@@ -51,12 +52,14 @@ class RefusalLog:
         self._skipped = 0
 
     def report(self, text: str) -> None:
+        """Log `text`, or only count it if the last line is less than LOG_INTERVAL_SECONDS old."""
         now = trio.current_time()
         if now < self._quiet_until:
             self._skipped += 1
             return
         self._warn(f"{text} ({self._skipped} earlier failures were not logged)" if self._skipped else text)
-        self._quiet_until, self._skipped = now + LOG_INTERVAL_SECONDS, 0
+        self._quiet_until = now + LOG_INTERVAL_SECONDS
+        self._skipped = 0
 
 
 def peer_ip(sock: socket.socket) -> str:

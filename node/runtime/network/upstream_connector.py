@@ -30,12 +30,15 @@ KEEPALIVE_SECONDS = 15
 
 
 class UpstreamConnector:
+    """Opens and closes upstreams: the connections on which a proxy node forwards commands."""
+
     def __init__(self, reactor: Reactor, certificates: Certificates, system: System = SYSTEM) -> None:
         self._reactor = reactor
         self._server = reactor.server
         self._certificates = certificates
         self._system = system
         self._attempts: dict[int, trio.CancelScope] = {}
+        """Cancels each connection attempt in progress, by the ID of the upstream's session."""
         self._unreachable_ids: set[str] = set()
 
     def simulate_partition(self, node_ids: Iterable[str]) -> None:
@@ -47,6 +50,7 @@ class UpstreamConnector:
                 self._reactor.finish_turn()
 
     def _is_cut(self, session: Session) -> bool:
+        """Whether the session is an upstream to a node behind a simulated partition."""
         return (
             session.upstream is not None
             and cast("Upstream", session.upstream).node.id in self._unreachable_ids
@@ -63,6 +67,7 @@ class UpstreamConnector:
         self._reactor.nursery.start_soon(self._connect, effect, scope)
 
     def _close(self, effect: CloseUpstream) -> None:
+        """Close an upstream, or cancel the attempt to connect it. Only `in_order` avoids a TCP reset."""
         session = effect.session
         if (scope := self._attempts.pop(session.id, None)) is not None:
             scope.cancel()
@@ -71,6 +76,10 @@ class UpstreamConnector:
         self._reactor.close_session(session)
 
     async def _connect(self, effect: OpenUpstream, scope: trio.CancelScope) -> None:
+        """Dial an upstream and hand its socket to the reactor, or close the upstream with the reason.
+
+        If `_close` has been called meanwhile, the socket is dropped and nothing is reported.
+        """
         session = effect.session
         tls = self._certificates.for_slot_migration
         timeout_ms = reply_timeout_ms(self._server.context)

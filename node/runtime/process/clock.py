@@ -16,14 +16,17 @@ _stopped_ms: int | None = None
 def simulate(*, ahead_ms: int = 0, stopped_ms: int | None = None) -> None:
     """For tests: run the wall clock ahead of the system's or behind it, or stop it at a Unix time."""
     global _wall_ahead_ms, _stopped_ms
-    _wall_ahead_ms, _stopped_ms = ahead_ms, stopped_ms
+    _wall_ahead_ms = ahead_ms
+    _stopped_ms = stopped_ms
 
 
 def real_ms() -> int:
+    """The system's Unix time, which `simulate` does not affect."""
     return time_ns() // 1_000_000
 
 
 def unix_ms() -> int:
+    """The wall clock, as clients see it."""
     return unix_us() // 1000
 
 

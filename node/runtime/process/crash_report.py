@@ -46,7 +46,8 @@ class CrashReport:
             signal.signal(signal.SIGABRT, signal.SIG_DFL)
         signal.signal(signal.SIGALRM, signal.SIG_IGN)
         if self.server.config.crash_log_enabled:
-            path, flags = self.log.path, os.O_WRONLY | os.O_APPEND | os.O_CREAT
+            path = self.log.path
+            flags = os.O_WRONLY | os.O_APPEND | os.O_CREAT
             self._fd = os.open(path, flags, 0o666) if path else os.dup(sys.stdout.fileno())
             faulthandler.enable(self._fd)
             faulthandler.register(signal.SIGALRM, self._fd)
@@ -71,6 +72,7 @@ class CrashReport:
         ctypes.string_at(0)
 
     def _begin(self, number: int) -> None:
+        """Log the heading of a report for this signal."""
         self.log.warning(START)
         self.log.warning(f"Shoal {__version__} crashed by signal: {number}")
         self.log.warning("------ STACK TRACE ------")

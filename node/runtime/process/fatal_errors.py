@@ -33,14 +33,19 @@ ORDERLY = (CannotPersist, LoadingFailed, RdbError)
 
 
 class FatalErrors:
-    """The real `ServerContext.stop`."""
+    """Implements `ServerContext.stop` for a real process."""
 
     def __init__(self, log: Log, save_acknowledged: Callable[[], None]) -> None:
-        self._log, self._save_acknowledged = log, save_acknowledged
+        self._log = log
+        self._save_acknowledged = save_acknowledged
         self._reserve = mmap.mmap(-1, RESERVE_BYTES, flags=mmap.MAP_PRIVATE)
         """Address space for the last line. It is never touched, so it takes no memory."""
 
     def stop(self, place: str, error: BaseException) -> NoReturn:
+        """Call `save_acknowledged`, log the error and exit with status 1, even if either step fails.
+
+        The reserve is released first, since the error may be a lack of memory.
+        """
         try:
             self._reserve.close()
             try:
@@ -52,6 +57,7 @@ class FatalErrors:
 
 
 def _last_line(place: str, error: BaseException) -> str:
+    """Return the log line for a fatal error: its cause and, for an unexpected one, its innermost frames."""
     while isinstance(error, BaseExceptionGroup):
         error = error.exceptions[0]
     if isinstance(error, CannotContinue):
@@ -63,7 +69,7 @@ def _last_line(place: str, error: BaseException) -> str:
 
 
 async def run_main_task(stop: Stop, main: Callable[[], Awaitable[T]]) -> T:
-    """Run the task that loads the dataset and owns the nursery."""
+    """Run the task that loads the dataset and owns the nursery. An unexpected error stops the node."""
     try:
         return await main()
     except BaseException as error:
@@ -76,13 +82,15 @@ class GuardedNursery:
     """The part of a nursery that a node uses. An exception in one of its tasks stops the node."""
 
     def __init__(self, nursery: trio.Nursery, stop: Stop) -> None:
-        self._nursery, self._stop = nursery, stop
+        self._nursery = nursery
+        self._stop = stop
         self.cancel_scope = nursery.cancel_scope
 
     def start_soon(self, task: Callable[..., Awaitable[object]], *arguments: object) -> None:
         self._nursery.start_soon(self._run, task, arguments, name=task)
 
     async def _run(self, task: Callable[..., Awaitable[object]], arguments: tuple[object, ...]) -> None:
+        """Run a task, and stop the node at once if it fails, unless `startup.py` handles that error."""
         try:
             await task(*arguments)
         except trio.Cancelled as error:
@@ -96,6 +104,7 @@ class GuardedNursery:
 
 
 def _is_orderly(error: BaseException) -> bool:
+    """Whether `startup.py` has an exit for this error, or for each error of a group."""
     if isinstance(error, BaseExceptionGroup):
         return all(map(_is_orderly, error.exceptions))
     return isinstance(error, ORDERLY)

@@ -44,14 +44,17 @@ def limit_clients(config: Config, log: Log, peers: int = 0) -> None:
 
 
 def allow_configured_clients(config: Config, peers: int = 0) -> int:
-    """`allow_clients` for `maxclients`. A node with a plain port may open as many links again."""
-    files = 2 if config.cluster_plain_port or config.cluster_plain_tls_port else 1
+    """Raise the open-file limit to fit `maxclients` and the reserve. Return how many clients fit.
+
+    A node with a plain port may open a link for each client, so there a client counts as two files.
+    """
+    files_per_client = 2 if config.cluster_plain_port or config.cluster_plain_tls_port else 1
     reserved = RESERVED_FILES
     if config.metrics_port:
         reserved += MAX_HTTP_CONNECTIONS
     if peers:
         reserved += KEPT_FOR_FILES + LINKS_PER_PEER * peers  # the bus and nodes.conf use up the usual margin
-    return allow_clients(files * config.maxclients, reserved) // files
+    return allow_clients(files_per_client * config.maxclients, reserved) // files_per_client
 
 
 def allow_clients(count: int, reserved: int = RESERVED_FILES) -> int:

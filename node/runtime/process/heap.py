@@ -37,15 +37,21 @@ def heap_meter() -> Callable[[], int] | None:
     libc = ctypes.CDLL(None)
     try:
         report = ctypes.pythonapi["_PyObject_DebugMallocStats"]
-        open_stream, close, free, mallinfo = libc.open_memstream, libc.fclose, libc.free, libc.mallinfo2
+        open_stream = libc.open_memstream
+        close = libc.fclose
+        free = libc.free
+        mallinfo = libc.mallinfo2
     except AttributeError:
         return None
-    open_stream.restype, mallinfo.restype = ctypes.c_void_p, _MallocInfo
+    open_stream.restype = ctypes.c_void_p
+    mallinfo.restype = _MallocInfo
     for function in (report, close, free):
         function.argtypes = [ctypes.c_void_p]
 
     def measure() -> int:
-        text, size = ctypes.c_void_p(), ctypes.c_size_t()
+        """Return the bytes in use: in CPython's pools, in the C library's heap, and in its own mappings."""
+        text = ctypes.c_void_p()
+        size = ctypes.c_size_t()
         stream = open_stream(ctypes.byref(text), ctypes.byref(size))
         report(stream)
         close(stream)

@@ -8,7 +8,8 @@ import mmap
 import os
 import select
 from collections.abc import Callable
-from zlib import crc32
+
+from xxhash import xxh3_64_intdigest as checksum
 
 # Before Python 3.13, the module `mmap` would keep a descriptor for each file.
 _libc = ctypes.CDLL(None, use_errno=True)
@@ -45,8 +46,9 @@ class HeldFile:
         fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
         try:
             status = os.fstat(fd)
-            self._identity, self._size = _identity(status), status.st_size
-            self._checksum = crc32(os.read(fd, self._size)) if with_checksum else None
+            self._identity = _identity(status)
+            self._size = status.st_size
+            self._checksum = checksum(os.read(fd, self._size)) if with_checksum else None
             self._address: int = _libc.mmap(None, self._size or 1, mmap.PROT_READ, mmap.MAP_PRIVATE, fd, 0)
             if self._address == -1:
                 raise _last_error()
@@ -55,10 +57,14 @@ class HeldFile:
 
     @property
     def is_in_place(self) -> bool:
+        """Whether the path still names the same file, with the same size and modification time."""
         return identity(self.path) == self._identity
 
     def read(self) -> bytes:
-        """The content of a file with a checksum."""
+        """Return the content, and verify it. The file must have been held with a checksum.
+
+        It passes through a pipe, in writes that are small enough not to block.
+        """
         reading, writing = os.pipe()
         data = bytearray()
         try:
@@ -66,12 +72,14 @@ class HeldFile:
         finally:
             os.close(reading)
             os.close(writing)
-        if crc32(data) != self._checksum:
+        if checksum(data) != self._checksum:
             raise self._overwritten()
         return bytes(data)
 
     def copy_to(self, path: str) -> None:
+        """Write the content to a new file. Raises OSError if the held file was modified in place."""
         now = identity(self.path)
+        # The same device and inode, but another size or modification time.
         if now is not None and now[:2] == self._identity[:2] and now != self._identity:
             raise self._overwritten()
         os.makedirs(os.path.dirname(path), exist_ok=True)
@@ -79,7 +87,11 @@ class HeldFile:
             self._write_to(copy.fileno(), 1 << 20, lambda count: None)
 
     def _write_to(self, fd: int, step: int, on_written: Callable[[int], None]) -> None:
-        """Only the kernel reads the mapping. If the file is truncated, the process would get SIGBUS."""
+        """Write the content to a descriptor, `step` bytes at a time. `on_written` gets each write's size.
+
+        Only the kernel reads the mapping. If the file was truncated, the write fails, whereas a read by the
+        process would get SIGBUS. The pages are released afterwards.
+        """
         done = 0
         try:
             while done < self._size:

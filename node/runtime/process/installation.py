@@ -72,6 +72,7 @@ class Installation:
                 self._libraries[name] += _bundled_libraries(folder)
 
     def _hold_package(self, package: str, folder: str) -> None:
+        """Hold the modules in a package's folder and its subpackages, except those that no node imports."""
         with suppress(OSError):
             for file in os.listdir(folder):
                 stem, dot, suffix = file.partition(".")
@@ -82,6 +83,7 @@ class Installation:
                     self._hold_package(name, f"{folder}/{file}")
 
     def _hold_module(self, name: str, path: str) -> None:
+        """Hold a module that is not imported yet. Of several files, keep the one that Python prefers."""
         if name in sys.modules:
             return
         if (other := self._modules.get(name)) is None or _rank(path) > _rank(other.path):
@@ -91,6 +93,11 @@ class Installation:
     def find_spec(
         self, name: str, path: Sequence[str] | None, target: ModuleType | None = None
     ) -> ModuleSpec | None:
+        """Tell the import system to load a held module from its path, or from the held file if that moved.
+
+        Other modules are left to the next finder. But one that has appeared in a package that has changed is
+        refused, since it may belong to another version.
+        """
         package = name.partition(".")[0]
         if (file := self._modules.get(name)) is None:
             if self._has_changed(package) and PathFinder.find_spec(name, path):
@@ -105,6 +112,7 @@ class Installation:
         return spec_from_file_location(name, file.path, loader=_HeldExtension(name, files))
 
     def _has_changed(self, package: str) -> bool:
+        """Whether a package's first file was replaced, modified or removed since the package was held."""
         version = self._versions.get(package)
         return version is not None and identity(version[0]) != version[1]
 
@@ -128,12 +136,15 @@ def _top_level_spec(name: str) -> ModuleSpec | None:
 
 
 def _rank(path: str) -> tuple[bool, bool]:
-    """Among files for one name, Python prefers a package, and then a compiled module."""
+    """Order the files for one module name as Python prefers them: a package, then a compiled module."""
     return os.path.basename(path).startswith("__init__."), not path.endswith(".py")
 
 
 def _bundled_libraries(folder: str) -> list[HeldFile]:
-    """auditwheel puts them beside the package, and delocate inside it."""
+    """Hold the shared libraries that a wheel has bundled with the package in this folder.
+
+    auditwheel puts them beside the package, and delocate inside it.
+    """
     held = []
     for libraries in (f"{folder}.libs", f"{folder}/.dylibs"):
         with suppress(OSError):
@@ -142,7 +153,10 @@ def _bundled_libraries(folder: str) -> list[HeldFile]:
 
 
 class _HeldSource(SourceFileLoader):
-    """Neither reads nor writes cached bytecode, which now belongs to another version."""
+    """Loads a module from its held source.
+
+    It neither reads nor writes cached bytecode, which now belongs to another version.
+    """
 
     def __init__(self, name: str, file: HeldFile) -> None:
         super().__init__(name, file.path)
@@ -156,12 +170,17 @@ class _HeldSource(SourceFileLoader):
 
 
 class _HeldExtension(ExtensionFileLoader):
+    """Loads a compiled module from held files: the module itself, followed by its libraries."""
+
     def __init__(self, name: str, files: list[HeldFile]) -> None:
         super().__init__(name, files[0].path)
         self._files = files
 
     def create_module(self, spec: ModuleSpec) -> ModuleType:
-        """The copies keep their relative places, by which the module finds its libraries."""
+        """Copy the files to a temporary folder, and load the module from there.
+
+        The copies keep their relative places, by which the module finds its libraries.
+        """
         try:
             with TemporaryDirectory(prefix="shoal-") as folder:
                 for file in self._files:

@@ -35,13 +35,14 @@ class Log:
         self.set_level(level)
 
     def set_level(self, level: str) -> None:
-        """`debug`, `verbose`, `notice`, `warning` or `nothing`."""
+        """Show this level and those above it: `debug`, `verbose`, `notice`, `warning` or `nothing`."""
         shown = [known for known in _ORDER if known.value == level]
         self._shown = frozenset(_ORDER[_ORDER.index(shown[0]) :] if shown else ())
 
     def set_format(self, form: str, timestamp_format: str) -> None:
         """Apply `log-format` and `log-timestamp-format`."""
-        self.format, self.timestamp_format = form, timestamp_format
+        self.format = form
+        self.timestamp_format = timestamp_format
 
     def check(self) -> None:
         """Raise OSError if the file is not writable. Later failures are silent."""
@@ -63,6 +64,7 @@ class Log:
                 sys.stdout.buffer.flush()
 
     def _line(self, level: Level, text: str, now: datetime) -> str:
+        """Format a message as `log-format` asks, with its newline."""
         time = _timestamp(now, self.timestamp_format)
         if self.format == "legacy":
             return f"{os.getpid()}:{'M' if self.is_primary else 'S'} {time} {_MARKS[level]} {text}\n"
@@ -75,7 +77,8 @@ class Log:
         }
         if self.format == "json":
             return json.dumps(fields, separators=(",", ":"), ensure_ascii=False) + "\n"
-        fields["timestamp"], fields["message"] = f'"{time}"', f'"{text.translate(_AS_LOGFMT)}"'
+        fields["timestamp"] = f'"{time}"'
+        fields["message"] = f'"{text.translate(_AS_LOGFMT)}"'
         return " ".join(f"{name}={value}" for name, value in fields.items()) + "\n"
 
     def notice(self, text: str) -> None:
@@ -86,6 +89,7 @@ class Log:
 
 
 def _timestamp(now: datetime, form: str) -> str:
+    """Format a time as `log-timestamp-format` asks."""
     if form == "iso8601":
         return now.isoformat(timespec="milliseconds")
     if form == "milliseconds":

@@ -15,6 +15,7 @@ _IS_LINUX = sys.platform == "linux"
 
 
 def resident_bytes() -> int:
+    """Return the resident set size. If /proc cannot be read, return its peak instead."""
     if not _IS_LINUX:
         import psutil
 
@@ -27,13 +28,16 @@ def resident_bytes() -> int:
 
 @cache
 def _statm(pid: int) -> int:
-    """The file stays open, because opening takes longer than a section of INFO. A fork gets its own."""
+    """Return a descriptor of /proc/self/statm. `pid` is the key of the cache, so a fork gets its own.
+
+    The file stays open, because opening takes longer than a section of INFO.
+    """
     return os.open("/proc/self/statm", os.O_RDONLY)
 
 
 def peak_resident_bytes() -> int:
     peak = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss
-    return peak if sys.platform == "darwin" else peak * 1024
+    return peak if sys.platform == "darwin" else peak * 1024  # macOS reports bytes, and Linux kilobytes
 
 
 def system_memory_bytes() -> int:

@@ -10,7 +10,8 @@ from shoal.node.server.config.directive_types import DirectiveError
 from shoal.node.server.server import Server
 
 _FILE = Path("/proc/self/oom_score_adj")
-_MIN_SCORE, _MAX_SCORE = -1000, 1000
+_MIN_SCORE = -1000
+_MAX_SCORE = 1000
 _PRIMARY, _REPLICA, _WRITER = range(3)
 """Indexes into `oom-score-adj-values`."""
 
@@ -57,6 +58,7 @@ def score_writer(server: Server, pid: int, log: Log) -> None:
     score = values[_WRITER]
     try:
         if config.oom_score_adj != "absolute":
+            # The values are relative to the original score, which is ours without our own adjustment.
             score += int(_FILE.read_text()) - values[_PRIMARY if server.is_primary else _REPLICA]
         Path(f"/proc/{pid}/oom_score_adj").write_text(_clamp(score))
     except OSError as error:

@@ -12,20 +12,23 @@ from shoal.node.server.state.statistics import Statistics
 
 
 class OtherTasks(trio.abc.Instrument):
-    """All tasks but the reactor's. Each of their steps counts as a turn, because it delays clients too."""
+    """Times the steps of all tasks but the reactor's, and tells whether any needs to run.
+
+    Each of their steps counts as a turn, because it delays clients too.
+    """
 
     def __init__(self, statistics: Statistics, reactor: trio.lowlevel.Task) -> None:
         self._statistics = statistics
         self._reactor = reactor
         self._began_ns = 0
-        self._runnable: set[trio.lowlevel.Task] = set()
-        """trio's own statistics leave out the tasks of the batch that is running."""
+        self.runnable: set[trio.lowlevel.Task] = set()
+        """The tasks that wait to run. trio's own statistics leave out those of the batch that is running."""
         self.wakeup_fd = _trio_epoll_fd(reactor)
         """Readable when a socket, a thread or a signal has work for a task. None if that is unknown."""
 
     def idle_seconds(self) -> float:
         """How long no task needs to run, unless `wakeup_fd` becomes readable."""
-        if self._runnable or self.wakeup_fd is None:
+        if self.runnable or self.wakeup_fd is None:
             return 0
         return max(trio.lowlevel.current_statistics().seconds_to_next_deadline, 0)
 
@@ -38,10 +41,10 @@ class OtherTasks(trio.abc.Instrument):
         return not wakeups.poll(0)
 
     def task_scheduled(self, task: trio.lowlevel.Task) -> None:
-        self._runnable.add(task)
+        self.runnable.add(task)
 
     def before_task_step(self, task: trio.lowlevel.Task) -> None:
-        self._runnable.discard(task)
+        self.runnable.discard(task)
         self._began_ns = perf_counter_ns()
 
     def after_task_step(self, task: trio.lowlevel.Task) -> None:
@@ -51,7 +54,10 @@ class OtherTasks(trio.abc.Instrument):
 
 
 def _trio_epoll_fd(task: trio.lowlevel.Task) -> int | None:
-    """trio has no public name for its epoll object. Without it, the reactor only yields more often."""
+    """Return the descriptor of trio's epoll object, or None if it cannot be found.
+
+    trio has no public name for it. Without it, the reactor only yields more often.
+    """
     try:
         return int(attrgetter("_runner.io_manager._epoll")(task).fileno())
     except AttributeError:

@@ -68,7 +68,10 @@ def _import_file(path: str) -> None:
 
 
 def _may_have_entry_points(location: str) -> bool:
-    """A quick check that saves most nodes the slow import of `importlib.metadata`."""
+    """Whether a distribution in this entry of `sys.path` may declare a plug-in.
+
+    This quick check saves most nodes the slow import of `importlib.metadata`.
+    """
     try:
         names = os.listdir(location or ".")
     except OSError:
@@ -82,7 +85,10 @@ def _may_have_entry_points(location: str) -> bool:
 
 
 def _load(what: str, importing: Callable[[], object]) -> None:
-    """Turn any exception into a PlugInError, so that the node never starts with half a plug-in."""
+    """Import one plug-in by calling `importing`, with the names of earlier releases in place.
+
+    Any exception becomes a PlugInError that names `what`, so that the node never starts with half a plug-in.
+    """
     from shoal.node.compatibility import old_names
 
     old_names.install()

@@ -31,6 +31,7 @@ def report(supervised: str, state: bytes) -> None:
         return
     address = os.environ["NOTIFY_SOCKET"]
     if address.startswith("@"):
+        # This names a socket in Linux's abstract namespace.
         address = "\0" + address[1:]
     with suppress(OSError), socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as sock:
         sock.sendto(state, address)

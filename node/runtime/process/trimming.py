@@ -9,6 +9,7 @@ import ctypes
 from time import perf_counter
 
 CROWD = 200
+"""Trimming waits until the peak is at least this many clients above twice their present number."""
 MAX_SHARE_OF_TIME = 0.001
 """Trimming blocks the node and takes longer on a large heap, so clients must not cause it often."""
 
@@ -21,15 +22,21 @@ def trim_heap() -> None:
 
 
 class Trimmer:
-    """Watches the number of clients."""
+    """Watches the number of clients, and trims the heap after most have left."""
 
     def __init__(self) -> None:
-        self._peak = self._last = 0
+        self._peak = 0
+        """The most clients since the last trim."""
+        self._last = 0
+        """The number of clients at the previous tick."""
         self._not_before = 0.0
+        """The `perf_counter` time from which the next trim is allowed."""
 
     def tick(self, count: int) -> None:
         """Trim if the count has stopped falling, far below its peak."""
-        is_falling, self._last, self._peak = count < self._last, count, max(self._peak, count)
+        is_falling = count < self._last
+        self._last = count
+        self._peak = max(self._peak, count)
         if is_falling or self._peak < 2 * count + CROWD or (began := perf_counter()) < self._not_before:
             return
         trim_heap()

@@ -93,6 +93,7 @@ class Catalog:
 
     @cached_property
     def _by_name(self) -> dict[str, CatalogEntry]:
+        """Assign the bits in declaration order. A container's subcommands get those right after its own."""
         entries: list[CatalogEntry] = []
         for spec, subcommands in self._commands:
             if spec.permission_of:

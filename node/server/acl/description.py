@@ -26,6 +26,10 @@ def describe_selector(selector: Selector) -> bytes:
 
 
 def _rules_of(selector: Selector) -> list[bytes]:
+    """A selector's rules.
+
+    Restricted channels start with `resetchannels`, whatever `acl-pubsub-default` is.
+    """
     channels = (
         selector.channel_rules if selector.all_channels else [b"resetchannels", *selector.channel_rules]
     )

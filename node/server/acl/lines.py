@@ -56,10 +56,15 @@ def read_acl_file(path: str, text: str, rules: RuleContext) -> dict[bytes, User]
 
 
 def _read_line(found: _ParseResult, place: str, number: int, args: list[bytes], rules: RuleContext) -> None:
+    """Add the user of one line to `found`, or the line's errors. `place` is its file and line number.
+
+    Every unknown command is reported, but only the first invalid rule of any other kind.
+    """
     if args[0] != b"user" or len(args) < 2:
         found.errors.append(f"{place} should start with user keyword followed by the username. ")
         return
-    name, shown = args[1], args[1].decode("utf-8", "replace")
+    name = args[1]
+    shown = args[1].decode("utf-8", "replace")
     if has_spaces(name):
         found.errors.append(f"'{place}: username '{shown}' contains invalid characters. ")
         return
@@ -131,7 +136,8 @@ def configured_users(lines: Sequence[UserLine], rules: RuleContext) -> dict[byte
         try:
             users[line.name] = User(line.name, rules).with_rules(changes, rules)
         except RuleError as error:
-            rule, name = error.rule.decode("utf-8", "replace"), line.name.decode("utf-8", "replace")
+            rule = error.rule.decode("utf-8", "replace")
+            name = line.name.decode("utf-8", "replace")
             reason = f"Error loading ACL rule '{rule}' for the user named '{name}': {error}"
             raise AclError(reason) from None
     return users

@@ -60,7 +60,9 @@ class AclLog:
             (entry for entry in islice(self.entries, MERGE_CANDIDATES) if entry.is_duplicate_of(new)), None
         )
         if known is not None:
-            known.count, known.updated_ms, known.client = known.count + 1, now_ms, client
+            known.count = known.count + 1
+            known.updated_ms = now_ms
+            known.client = client
             self.entries.remove(known)
             self.entries.appendleft(known)
             return

@@ -42,7 +42,8 @@ class Denial(NamedTuple):
 
     def text(self, user: User, spec: CommandSpec, argv: Sequence[bytes] = ()) -> bytes:
         """Return the error message. It names the key or channel only if `argv` is given."""
-        opening, kind = b"User %b has no permissions to " % user.name, self.reason.label.encode()
+        opening = b"User %b has no permissions to " % user.name
+        kind = self.reason.label.encode()
         if self.reason is Reason.COMMAND:
             return opening + b"run the '%b' command" % spec.full_name.encode()
         if argv:
@@ -79,6 +80,10 @@ class AccessRequest:
         return None
 
     def is_command_allowed_by(self, selector: Selector) -> bool:
+        """Whether a selector allows the command, or at least its first argument.
+
+        Logging in is always allowed.
+        """
         if selector.commands & self.bit or self.spec.flags & Flag.NO_AUTH:
             return True
         allowed = selector.first_arguments.get(self.spec.full_name, ())

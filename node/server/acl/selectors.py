@@ -74,10 +74,13 @@ class Selector:
 
     def copy(self) -> Selector:
         copy = Selector(all_channels=self.all_channels)
-        copy.commands, copy.all_commands = self.commands, self.all_commands
+        copy.commands = self.commands
+        copy.all_commands = self.all_commands
         copy.first_arguments = {name: list(args) for name, args in self.first_arguments.items()}
         copy.command_rules = dict(self.command_rules)
-        copy.all_keys, copy.keys, copy.channels = self.all_keys, dict(self.keys), dict(self.channels)
+        copy.all_keys = self.all_keys
+        copy.keys = dict(self.keys)
+        copy.channels = dict(self.channels)
         return copy
 
     @property
@@ -98,7 +101,8 @@ class Selector:
         elif keyword in (b"allcommands", b"+@all", b"nocommands", b"-@all"):
             self.all_commands = keyword in (b"allcommands", b"+@all")
             self.commands = EVERY_COMMAND if self.all_commands else 0
-            self.first_arguments, self.command_rules = {}, {}
+            self.first_arguments = {}
+            self.command_rules = {}
         elif rule[:1] in (b"~", b"%"):
             self._add_keys(rule)
         elif rule[:1] == b"&":
@@ -120,9 +124,11 @@ class Selector:
             raise RuleError(SYNTAX_ERROR)
 
     def _add_keys(self, rule: bytes) -> None:
+        """Apply `~pattern`, or one such as `%R~pattern`. The access adds to what the pattern had."""
         if self.all_keys:
             raise RuleError(_KEYS_ALREADY)
-        access, pattern = Access.BOTH, rule[1:]
+        access = Access.BOTH
+        pattern = rule[1:]
         if rule[:1] == b"%":
             access, pattern = _read_access(rule)
         if has_spaces(pattern):
@@ -144,10 +150,12 @@ class Selector:
         self.command_rules[name] = rule[:1]
 
     def _change(self, entry: CatalogEntry, *, allow: bool) -> None:
+        """Allow or deny a command with its subcommands. That replaces any rules about its first argument."""
         self._set(entry.mask, allow=allow)
         self.first_arguments.pop(entry.name, None)
 
     def _change_category(self, name: bytes, catalog: Catalog, *, allow: bool) -> None:
+        """Allow or deny a category. That replaces any rules about the first arguments of its commands."""
         category = catalog.categories.get(name.decode("latin-1"))
         if category is None:
             raise UnknownCommand(_UNKNOWN_COMMAND)
@@ -216,7 +224,10 @@ def _find(name: bytes, catalog: Catalog) -> CatalogEntry:
 
 
 def _read_access(rule: bytes) -> tuple[Access, bytes]:
-    """`%R~pattern`: any of R and W, each once. Without a `~` the pattern is empty, as in Redis."""
+    """Parse a rule such as `%R~pattern` into its access and its pattern.
+
+    It may have R and W, each once. Without a `~` the pattern is empty, as in Redis.
+    """
     letters, _, pattern = rule[1:].partition(b"~")
     access = Access(0)
     for letter in letters.upper():

@@ -57,7 +57,8 @@ class User:
         """Whether the user is enabled and the password is valid."""
         if not self.enabled:
             return False
-        digest, is_valid = digest_of(password), self.needs_no_password
+        digest = digest_of(password)
+        is_valid = self.needs_no_password
         for own in self.passwords:
             is_valid |= hmac.compare_digest(digest, own)
         return is_valid
@@ -82,8 +83,10 @@ class User:
 
     def copy_from(self, other: User) -> None:
         """Copy everything but the name from another user."""
-        self.enabled, self.needs_no_password = other.enabled, other.needs_no_password
-        self.sanitizes, self.passwords = other.sanitizes, dict(other.passwords)
+        self.enabled = other.enabled
+        self.needs_no_password = other.needs_no_password
+        self.sanitizes = other.sanitizes
+        self.passwords = dict(other.passwords)
         self.selectors = [selector.copy() for selector in other.selectors]
         self._rules_changed()
 
@@ -101,6 +104,7 @@ class User:
         return flags
 
     def _apply(self, rule: bytes, rules: RuleContext) -> None:
+        """Apply one rule of ACL SETUSER. Those about commands, keys and channels go to the root selector."""
         arg = rule.lower()
         if arg in (b"on", b"off"):
             self.enabled = arg == b"on"
@@ -156,18 +160,18 @@ class UnmatchedParenthesis(Exception):  # noqa: N818
 def join_selectors(args: Sequence[bytes]) -> list[bytes]:
     """Join the arguments of each parenthesized selector into one rule."""
     rules: list[bytes] = []
-    opened: bytes | None = None
-    begins = b""
+    open_selector: bytes | None = None
+    first_argument = b""
     for arg in args:
         if arg[:1] == b"(" and arg[-1:] != b")":
-            opened = begins = arg
-        elif opened is not None:
-            opened += b" " + arg
+            open_selector = first_argument = arg
+        elif open_selector is not None:
+            open_selector += b" " + arg
             if arg[-1:] == b")":
-                rules.append(opened)
-                opened = None
+                rules.append(open_selector)
+                open_selector = None
         else:
             rules.append(arg)
-    if opened is not None:
-        raise UnmatchedParenthesis(begins.decode("utf-8", "replace"))
+    if open_selector is not None:
+        raise UnmatchedParenthesis(first_argument.decode("utf-8", "replace"))
     return rules

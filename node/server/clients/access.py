@@ -148,6 +148,7 @@ class AccessControl:
     def _check_and_record(
         self, session: Session, spec: CommandSpec, argv: Sequence[bytes], where: bytes
     ) -> Denial | None:
+        """Return why the client may not run a command, or None. A denial is counted, and added to ACL LOG."""
         refused = self.denial(session.user, spec, argv)
         if refused is not None:
             is_command = refused.reason is Reason.COMMAND
@@ -204,6 +205,7 @@ class AccessControl:
         return users
 
     def replace_all(self, users: dict[bytes, User], by: Session | None = None) -> None:
+        """Make `users` the only users. `by` is the client that asks for it, which still gets its reply."""
         self.update(users, [name for name in self.users if name not in users], by)
 
     def save(self) -> None:
@@ -248,6 +250,7 @@ class AccessControl:
                 self._disconnect(session, None)
 
     def _disconnect_users(self, users: Sequence[User], by: Session | None) -> None:
+        """Log out and disconnect the clients of users that were deleted."""
         for session in [client for client in self.context.sessions.values() if client.user in users]:
             session.user = self.default
             session.authenticated = False

@@ -20,13 +20,21 @@ class BlockTimeouts:
 
     def __init__(self) -> None:
         self.heap: list[tuple[int, int, Session, Blocked]] = []
+        """Entries of (deadline, number, client, wait).
+
+        One is stale if the client is no longer in that wait.
+        """
         self._number = 0
         """Breaks ties in favor of the client that blocked first."""
         self._compact_at = _STALE_ENTRIES_MIN
         self.next_batch_ms = 0
+        """The node need not wake for a timeout before this time."""
 
     def first_ms(self) -> int:
-        """No client times out earlier. The heap must not be empty."""
+        """Return the earliest deadline, after dropping stale entries from the top.
+
+        The heap must not be empty.
+        """
         heap = self.heap
         while len(heap) > 1 and heap[0][2].blocked is not heap[0][3]:
             heappop(heap)

@@ -81,6 +81,7 @@ class BlockedClients:
             self._context.run_later(session)
 
     def _reply(self, session: Session, reply: Reply) -> None:
+        """Unblock a client and queue its reply. An error counts as a failed call of its command."""
         blocked = self.forget(session)
         argv = [] if blocked is None else blocked.argv
         if isinstance(reply, CommandError):
@@ -89,12 +90,19 @@ class BlockedClients:
                 session.last_entry.failed_calls += 1
         self._replies.send(session, session.last_entry, argv, reply)
 
-    def turn_away(self, session: Session, error: CommandError) -> None:
-        """Refuse a command that has done nothing yet, and may succeed on another node."""
+    def refuse_blocked(self, session: Session, error: CommandError) -> None:
+        """Unblock a client with an error, or on a proxy's link a NACK, so that it may try another node.
+
+        Its command must have done nothing yet.
+        """
         self.end_wait_soon(session, refuse(self._context, session, error))
 
     def keep_link_free(self, session: Session, name: str) -> None:
-        """Call this when a gate has held a command. Raises CommandError if it must wait on its proxy."""
+        """Undo the blocking of a proxy's link by raising `HELD`, unless the command may wait on this node.
+
+        Call this when a gate has held a command. It then waits on its proxy, and the link's other clients go
+        on.
+        """
         if not may_hold(self._context, session, name):
             self.forget(session)
             raise CommandError(HELD)
@@ -110,6 +118,7 @@ class BlockedClients:
             self.unblock(session)
 
     def end_pauses(self) -> None:
+        """End the pauses that have timed out, and retry the commands that were held."""
         self._context.gates.pause.expire(self._context.keyspace.steady_ms)
         self.resume_paused()
 
@@ -125,7 +134,8 @@ class BlockedClients:
 
     def forget(self, session: Session) -> Blocked | None:
         """Clear a client's blocked state and return it."""
-        blocked, session.blocked = session.blocked, None
+        blocked = session.blocked
+        session.blocked = None
         if blocked is not None:
             del self._sessions[blocked.reason][session.id]
             blocked.end()

@@ -31,6 +31,7 @@ from shoal.node.resp.replies import CommandError, Reply
 from shoal.node.server.clients.access import AccessControl
 from shoal.node.server.clients.blocked_clients import BlockedClients
 from shoal.node.server.state.client_state import Blocked, BlockReason
+from shoal.node.server.state.command_entry import SERVED
 from shoal.node.server.state.context import ServerContext
 from shoal.node.server.state.leaving_keys import holds_blocked
 from shoal.node.server.state.session import Session
@@ -64,11 +65,17 @@ class BlockedKey:
         self.is_ready = False
 
     def watched_key_changed(self) -> None:
+        """Add this key to the ready keys, once. The database calls this after each write."""
         if not self.is_ready:
             self.is_ready = True
             self.owner.ready.append(self)
 
     def join(self, session: Session, wait: KeyWait) -> None:
+        """Add a client to the end of the queue for the value type that it waits for.
+
+        It is also woken by a deletion or a change of type if it then gets an error (`wait.gone`, as in
+        XREADGROUP), or if its command uses all its keys (`wait.needs_keys`).
+        """
         if (queue := self.queues.get(wait.kind)) is None:
             queue = self.queues[wait.kind] = OrderedDict()
         queue[session] = wait
@@ -92,20 +99,25 @@ class WaitingForKeys(Blocked):
     __slots__ = ("again", "keys", "session", "wait")
 
     def __init__(self, session: Session, wait: KeyWait, keys: list[BlockedKey], steady_ms: int) -> None:
-        self.reason, self.retry, self.argv = _KEYS, None, []
+        self.reason = _KEYS
+        self.retry = None
+        self.argv = []
         self.deadline_ms = steady_ms + wait.timeout_ms if wait.timeout_ms else None
         self.on_timeout = lambda: wait.timeout_reply
-        self.session, self.wait, self.keys = session, wait, keys
+        self.session = session
+        self.wait = wait
+        self.keys = keys
         self.again: Arguments | None = None
         """If a compiled handler has blocked the client: the command that serves it."""
 
     def end(self) -> None:
+        """Take the client out of the queues of all its keys."""
         for blocked_key in self.keys:
             blocked_key.leave(self.session, self.wait)
 
 
 def _run_again(session: Session, argv: Arguments) -> Reply:
-    """Stands for `KeyWait.serve` if a compiled handler has blocked the client."""
+    """Run a blocked command's Python handler again. This replaces `KeyWait.serve` of a compiled handler."""
     entry = session.last_entry
     assert entry is not None
     return entry.handler(session, *argv[entry.skip :])
@@ -121,14 +133,16 @@ class BlockedOnKeys:
         propagate: Callable[[], None],
         acl: AccessControl,
     ) -> None:
-        self._context, self._gates, self._keyspace = context, context.gates, context.keyspace
+        self._context = context
+        self._gates = context.gates
+        self._keyspace = context.keyspace
         self.clients = clients
         self._propagate = propagate
         self._acl = acl
         self._is_serving = False
         self._retry: Retry = lambda session, attempt: False
         self._compiled_retry: CompiledRetry | None = None
-        """Those of the running `serve`."""
+        """`_retry` and `_compiled_retry` are the callbacks that the running `serve` was given."""
         self.ready: list[BlockedKey] = []
         """The keys that changed since they were last served, in order. Other parts hold this very list."""
         self._held: list[BlockedKey] = []
@@ -164,10 +178,12 @@ class BlockedOnKeys:
             self._plan_retry(blocked_key, wait)
             keys.append(blocked_key)
         self.clients.block(session, WaitingForKeys(session, wait, keys, self._keyspace.steady_ms))
+        # This is now the earliest timeout, so the runtime must wake sooner than it had planned.
         if wait.timeout_ms and self.clients.deadlines.heap[0][3] is session.blocked:
             self.has_left_work = True
 
     def _blocked_key(self, database: Database, key: bytes) -> BlockedKey:
+        """Return the `BlockedKey` of a key. A new one starts to watch it."""
         blocked_key = self._keys.get((database, key))
         if blocked_key is None:
             blocked_key = self._keys[database, key] = BlockedKey(self, database, key)
@@ -176,7 +192,8 @@ class BlockedOnKeys:
 
     def drop(self, blocked_key: BlockedKey) -> None:
         """Stop watching a key that has no blocked clients left."""
-        key, watchers = blocked_key.key, blocked_key.database.watchers
+        key = blocked_key.key
+        watchers = blocked_key.database.watchers
         del self._keys[blocked_key.database, key]
         watchers[key].remove(blocked_key)
         if not watchers[key]:
@@ -190,6 +207,7 @@ class BlockedOnKeys:
             blocked_key.watched_key_changed()
 
     def _plan_retry(self, blocked_key: BlockedKey, wait: KeyWait) -> None:
+        """Schedule another attempt if time alone can make the key ready for this wait (`wait.retry_at`)."""
         at_ms = None if wait.retry_at is None else wait.retry_at(blocked_key.key)
         if at_ms is not None:
             self.has_left_work = True
@@ -197,6 +215,7 @@ class BlockedOnKeys:
             self.retries[blocked_key] = min(at_ms, self.retries.get(blocked_key, at_ms))
 
     def first_retry_ms(self) -> int:
+        """The time of the earliest retry, converted from Unix time to the steady clock."""
         return self._first_retry_ms - self._keyspace.now_ms + self._keyspace.steady_ms
 
     def retry_due(self) -> None:
@@ -214,7 +233,8 @@ class BlockedOnKeys:
         if self._is_serving or self._gates.is_script_suspended:
             return
         self._is_serving = True  # keys that a served command makes ready are left to this loop
-        self._retry, self._compiled_retry = retry, compiled_retry
+        self._retry = retry
+        self._compiled_retry = compiled_retry
         try:
             while self.ready:
                 batch = self.ready[:]
@@ -226,8 +246,12 @@ class BlockedOnKeys:
             self._is_serving = False
 
     def _kind_at(self, blocked_key: BlockedKey) -> type:
-        """The type of the key's value. Only a key that has expired needs `Database.peek`."""
-        database, key = blocked_key.database, blocked_key.key
+        """Return the type of the key's value, or NoneType.
+
+        An expired key is deleted, and that is propagated.
+        """
+        database = blocked_key.database
+        key = blocked_key.key
         value = database.store.peek(key)
         if value is None and database.store.expiry(key) is not None:
             self.has_left_work = True
@@ -236,6 +260,10 @@ class BlockedOnKeys:
         return type(value)
 
     def _serve_key(self, blocked_key: BlockedKey) -> None:
+        """Serve the clients of one ready key, oldest first, while it holds the type that they wait for.
+
+        A client that stays blocked after its attempt keeps its place, and those behind it get their turn.
+        """
         kind = self._kind_at(blocked_key)
         if blocked_key.if_gone:
             self._serve_if_gone(blocked_key, kind)
@@ -272,6 +300,10 @@ class BlockedOnKeys:
         return True
 
     def _serve_client(self, session: Session, wait: KeyWait, blocked_key: BlockedKey) -> None:
+        """Run a blocked client's command again, after checking its slot and its permissions again.
+
+        The compiled handler is tried first. If the command finds nothing to take, the client stays blocked.
+        """
         if session.closing:  # killed in this turn: an element popped for it would be lost
             return
         if self._redirect_if_moved(session, wait, blocked_key):
@@ -291,7 +323,8 @@ class BlockedOnKeys:
 
     def _is_still_permitted(self, session: Session) -> bool:
         """Check the blocked command against the current ACL rules. If it is denied, reply with the error."""
-        blocked, entry = session.blocked, session.last_entry
+        blocked = session.blocked
+        entry = session.last_entry
         assert blocked is not None and entry is not None
         try:
             self._acl.check(session, entry.spec, blocked.argv)
@@ -307,7 +340,8 @@ class BlockedOnKeys:
         gates = self._gates
         if not (gates.migrating_keys or gates.paused_slots):
             return False
-        entry, blocked = session.last_entry, session.blocked
+        entry = session.last_entry
+        blocked = session.blocked
         if entry is None or blocked is None:
             return False
         if not holds_blocked(gates, session.home_slot, entry, blocked.argv, wait):
@@ -325,7 +359,7 @@ class BlockedOnKeys:
     # --- slots that went to another node -----------------------------------------------------------
 
     def _redirect_if_moved(self, session: Session, wait: KeyWait, blocked_key: BlockedKey) -> bool:
-        """Route a client again if its slot may be in a migration. Returns whether it was turned away.
+        """Route a client again if its slot may be in a migration. Returns whether it got an error instead.
 
         How it arises: keys leave this node while a client waits for them.
         Why it matters: XREADGROUP would report an intact group as deleted, and BLMOVE would create a second
@@ -343,7 +377,7 @@ class BlockedOnKeys:
         if isinstance(decision, Serve):
             return False
         error = CommandError(decision.error_text(self._context.addressing_for(session)))
-        self.clients.turn_away(session, error)
+        self.clients.refuse_blocked(session, error)
         return True
 
     def _route_again(self, session: Session, wait: KeyWait, database: Database, key: bytes) -> Decision:
@@ -371,19 +405,28 @@ class BlockedOnKeys:
         return route(request, view, cluster.settings, present.__contains__)
 
     def redirect_clients(self) -> None:
-        """Reply with a redirect or CLUSTERDOWN to the clients whose slot is not served here."""
+        """Reply with a redirect or CLUSTERDOWN to the clients whose slot is not served here.
+
+        `Gates.served` must be up to date.
+        """
         cluster = self._context.cluster
-        assert cluster is not None
+        served = self._context.gates.served
+        assert cluster is not None and served is not None
         for session in self.clients.waiting_for(BlockReason.KEYS):
-            blocked, entry = session.blocked, session.last_entry
+            blocked = session.blocked
+            entry = session.last_entry
             assert isinstance(blocked, WaitingForKeys) and entry is not None
+            home_slot = session.home_slot
+            slot = key_slot(blocked.wait.keys[0]) if home_slot is None else home_slot
+            if cluster.view.state_ok and served[slot] == SERVED:
+                continue  # a reshard asks several times per slot, and routing would take most of its time
             decision = route_blocked(
                 blocked.wait.keys[0],
                 readonly=session.readonly,
                 is_write=entry.is_write,
                 view=cluster.view,
-                home_slot=session.home_slot,
+                home_slot=home_slot,
             )
             if not isinstance(decision, Serve):
                 error = CommandError(decision.error_text(self._context.addressing_for(session)))
-                self.clients.turn_away(session, error)
+                self.clients.refuse_blocked(session, error)

@@ -40,7 +40,9 @@ class ClientEviction:
         if self.limit:
             self.touched.update(self._context.sessions.values())
         else:
-            self.touched, self._sizes, self._total = set(), {}, 0
+            self.touched = set()
+            self._sizes = {}
+            self._total = 0
 
     @property
     def unmeasured_bytes(self) -> int:
@@ -48,6 +50,7 @@ class ClientEviction:
         return min(LARGE_COMMAND_BYTES, self.limit // (len(self._context.sessions) + 1) // 4)
 
     def touch_new_clients(self) -> None:
+        """Have the clients measured that have no recorded size yet."""
         self.touched.update(set(self._context.sessions.values()).difference(self._sizes))
 
     def forget(self, session: Session) -> None:
@@ -64,7 +67,8 @@ class ClientEviction:
 
     def enforce(self) -> None:
         """Measure the touched clients, and evict if the total exceeds the limit."""
-        touched, self.touched = self.touched, set()
+        touched = self.touched
+        self.touched = set()
         for session in touched:
             if session.id in self._context.sessions and not _is_peer(session):
                 self._measure(session)
@@ -85,6 +89,10 @@ class ClientEviction:
                 self._measure(session)
 
     def _measure(self, session: Session, more: int = 0) -> None:
+        """Record a client's present size, plus `more` bytes, and update the total.
+
+        A closing client counts as 0.
+        """
         size = 0 if session.closing else client_bytes(session) + more
         self._total += size - self._sizes.get(session, 0)
         self._sizes[session] = size

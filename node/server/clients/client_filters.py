@@ -23,6 +23,7 @@ _NEGATED = {f"NOT-{name}": name for name in ("ID", *_OF_REDIS, *_OF_VALKEY)}
 
 
 def _declare(valkey: str, *names: str) -> tuple[Arg, ...]:
+    """Declare optional filters that exist only while this version of Valkey or a later one is emulated."""
     return tuple(
         Arg(name.lower(), "integer", name, optional=True, multiple=True, origin=opt_in(valkey))
         if name == "NOT-ID"
@@ -57,6 +58,7 @@ def _negate(test: ClientTest) -> ClientTest:
 
 
 def _take_ids(words: deque[bytes]) -> ClientTest:
+    """Consume the leading integers of `words`, and return a test for these client IDs."""
     wanted = set()
     while words and (parsed := parse_integer(words[0])) is not None:
         if parsed < 1:
@@ -67,6 +69,7 @@ def _take_ids(words: deque[bytes]) -> ClientTest:
 
 
 def _parse_filter(name: str, value: bytes, caller: Session, users: Mapping[bytes, User]) -> ClientTest:
+    """Return the test for one filter and its value. Raises CommandError if either is invalid."""
     if name == "SKIPME":
         skips = parse_kill_filter((b"SKIPME", value), users).skip_me
         return lambda _, client: not (skips and client is caller)

@@ -36,7 +36,10 @@ def exceeds_unauthenticated_limit(session: Session) -> bool:
 
 
 def _may_lift_limits(session: Session) -> bool:
-    """Whether its output may be part of a shared change, which a shared limit must not keep out."""
+    """Whether a client's output is exempt from limits, because it may belong to a change of the shared state.
+
+    The limits can be shared too, and must not keep out the change that raises them.
+    """
     name = session.last_entry.spec.name if session.last_entry is not None else ""
     if name == "SHARED-SYNC" and session.no_evict:
         return True
@@ -64,12 +67,13 @@ class ClientLimits:
         The runtime stops reading them if it piles up.
         """
         self._over_soft_limit_since: dict[Session, int] = {}
-        self._strangers: OrderedDict[Session, None] = OrderedDict()
+        self._unauthenticated: OrderedDict[Session, None] = OrderedDict()
         """The clients that had to authenticate when they connected, oldest first. Most have done so since."""
 
     def add(self, session: Session) -> None:
+        """Note a new client that has yet to authenticate, so that it can be closed at `maxclients`."""
         if session.must_authenticate:
-            self._strangers[session] = None
+            self._unauthenticated[session] = None
 
     @property
     def is_full(self) -> bool:
@@ -79,7 +83,7 @@ class ClientLimits:
         """The error for a connection that must be rejected, or None. Counts the rejection."""
         error: bytes | None = None
         if self.is_full and not (
-            self._close_oldest_stranger() or (may_use_reserve and self.reserve.make_room())
+            self._close_oldest_unauthenticated() or (may_use_reserve and self.reserve.make_room())
         ):
             error = TOO_MANY_CLIENTS
         elif self.is_protected_from(address):
@@ -93,11 +97,14 @@ class ClientLimits:
         is_protected = self._context.config.protected_mode and self._default_user.needs_no_password
         return is_protected and not is_local_address(address)
 
-    def _close_oldest_stranger(self) -> bool:
-        """Try to make room. Otherwise idle connections without a password could lock everyone out."""
+    def _close_oldest_unauthenticated(self) -> bool:
+        """Close the oldest client that has not authenticated in time. Returns whether there was one.
+
+        Otherwise idle connections without a password could lock everyone out.
+        """
         connected_by_ms = self._context.keyspace.steady_ms - LOGIN_GRACE_MS
-        while self._strangers and next(iter(self._strangers)).created_ms <= connected_by_ms:
-            session, _ = self._strangers.popitem(last=False)
+        while self._unauthenticated and next(iter(self._unauthenticated)).created_ms <= connected_by_ms:
+            session, _ = self._unauthenticated.popitem(last=False)
             if session.must_authenticate and session not in self.reserve.sessions:
                 self._context.drop(session, "it has not authenticated, and maxclients is reached")
                 return True
@@ -150,9 +157,11 @@ class ClientLimits:
         """The size of unsent output above which the client must be checked and wait for the next turn."""
         if not session.out_bytes:
             return self.credit_bytes
-        unsent, limit = session.out_bytes, self._limit_of(session)
-        shared = self._client_eviction.limit
-        most = unsent + min(CREDIT_BYTES, shared // 16 or CREDIT_BYTES)
+        unsent = session.out_bytes
+        limit = self._limit_of(session)
+        all_clients_limit = self._client_eviction.limit
+        # With `maxmemory-clients`, one turn's output is at most a sixteenth of that limit.
+        most = unsent + min(CREDIT_BYTES, all_clients_limit // 16 or CREDIT_BYTES)
         return min([most, *(size - 1 for size in limit.sizes if size > unsent)])
 
     def would_exceed(self, session: Session, size: int) -> bool:
@@ -165,6 +174,7 @@ class ClientLimits:
         return True
 
     def _limit_of(self, session: Session) -> BufferLimit:
+        """Return the output buffer limit that applies to this client now."""
         if session.is_link and session.subscriptions is None:  # it is read, and its clients have limits
             return _NO_LIMIT
         if self._context.gates.shares_state and _may_lift_limits(session):
@@ -173,15 +183,17 @@ class ClientLimits:
         return self._context.config.client_output_buffer_limit[client_class]
 
     def _is_limited(self, session: Session) -> bool:
+        """Whether a limit would close this client if its output kept growing."""
         is_evictable = bool(self._client_eviction.limit) and not session.no_evict
         return is_evictable or any(self._limit_of(session).sizes)
 
     def forget(self, session: Session) -> None:
         self._over_soft_limit_since.pop(session, None)
-        self._strangers.pop(session, None)
+        self._unauthenticated.pop(session, None)
         self.reserve.sessions.pop(session, None)
 
     def _is_idle(self, session: Session, since_ms: int) -> bool:
+        """Whether a client has sent nothing since `since_ms`, and waits for nothing either."""
         listens = session.subscriptions is not None or session in self._monitors.sessions
         # Closing a client that still works on a popped job would repeat the job.
         is_waiting = session.blocked is not None or listens or session.unreceived_pops is not None
@@ -190,6 +202,10 @@ class ClientLimits:
         return session.last_seen_ms < since_ms and not is_waiting
 
     def _is_behind(self, session: Session, limit: BufferLimit, steady_ms: int) -> bool:
+        """Whether the output has reached the hard limit, or has stayed at the soft limit for too long.
+
+        This also starts or resets the client's timer for the soft limit.
+        """
         if limit.hard_bytes and session.out_bytes >= limit.hard_bytes:
             return True
         if not limit.soft_bytes or session.out_bytes < limit.soft_bytes:

@@ -27,7 +27,8 @@ def describe(session: Session, *running: bytes, shown_id: int = 0) -> bytes:
     """
     steady_ms = session.keyspace.steady_ms
     in_multi = len(session.transaction.queued) if session.transaction is not None else -1
-    unparsed, unread = session.parser.unparsed, len(session.read_ahead)
+    unparsed = session.parser.unparsed
+    unread = len(session.read_ahead)
     if running:
         unread += len(encode_command(running))
     channels, patterns, shard_channels = _subscription_counts(session.subscriptions)
@@ -90,7 +91,10 @@ def flags_of(session: Session) -> str:
 
 
 def _is_blocked(session: Session) -> bool:
-    """A plain client also waits for commands that would not block on one server."""
+    """Whether CLIENT LIST shows the client as blocked.
+
+    A plain client also waits for commands that would not block on one server.
+    """
     entry = session.last_entry
     if session.forwarding is None:
         return session.blocked is not None
@@ -132,6 +136,10 @@ class KillFilter:
     skip_me: bool = True
 
     def matches(self, shown_id: int, session: Session, killer: Session) -> bool:
+        """Whether a client passes all filters.
+
+        `shown_id` is its ID as the `killer` sees it in CLIENT LIST.
+        """
         return (
             (self.id is None or shown_id == self.id)
             and (self.type is None or type_of(session) == self.type)
@@ -175,9 +183,11 @@ def parse_kill_filter(arguments: Sequence[bytes], users: Mapping[bytes, User]) -
 
 
 def parse_unblocking(client: bytes, *how: bytes) -> tuple[int, bytes]:
-    """Returns the client id, and `timeout` or `error`. Raises CommandError."""
+    """Parse the arguments of CLIENT UNBLOCK into the client ID, and `timeout` or `error`."""
     number = require_integer(client, "ERR value is not an integer or out of range")
-    keyword = how[0].lower() if len(how) == 1 else b"" if how else b"timeout"
+    keyword = b"timeout"
+    if how:
+        keyword = how[0].lower() if len(how) == 1 else b""
     if keyword not in (b"timeout", b"error"):
         raise CommandError("ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR")
     return number, keyword

@@ -27,9 +27,9 @@ def output_bytes(session: Session) -> int:
     out = session.out
     if len(out) < PIECES_SAMPLED:
         return session.out_bytes + PIECE_BYTES * len(out)
-    sample = out[:: -(-len(out) // PIECES_SAMPLED)]
-    kept = sum(map(allocated, map(getsizeof, sample))) - sum(map(len, sample))
-    return session.out_bytes + kept * len(out) // len(sample) + getsizeof(out)
+    sample = out[:: -(-len(out) // PIECES_SAMPLED)]  # the step is rounded up
+    overhead = sum(map(allocated, map(getsizeof, sample))) - sum(map(len, sample))
+    return session.out_bytes + overhead * len(out) // len(sample) + getsizeof(out)
 
 
 def input_bytes(session: Session) -> int:
@@ -43,15 +43,16 @@ def queued_bytes(session: Session) -> int:
 
 
 def client_bytes(session: Session) -> int:
-    names = len(session.watched)
+    """Estimate all memory of one client. INFO asks for each active one, so empty parts cost no call."""
+    size = SESSION_BYTES + NAME_BYTES * len(session.watched)
+    if session.pending or session.read_ahead or not session.parser.at_boundary:
+        size += input_bytes(session)
+    if session.out or session.out_bytes:
+        size += output_bytes(session)
+    if session.transaction is not None:
+        size += session.transaction.queued_bytes
     if session.subscriptions is not None:
-        names += sum(map(len, session.subscriptions.names.values()))
+        size += NAME_BYTES * sum(map(len, session.subscriptions.names.values()))
     if session.tracker is not None and session.tracker.prefixes is not None:
-        names += len(session.tracker.prefixes)
-    return (
-        SESSION_BYTES
-        + input_bytes(session)
-        + output_bytes(session)
-        + queued_bytes(session)
-        + NAME_BYTES * names
-    )
+        size += NAME_BYTES * len(session.tracker.prefixes)
+    return size

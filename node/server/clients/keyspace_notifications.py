@@ -76,15 +76,17 @@ EVENT_CHANNELS = (
 
 
 def classes_heard(kind: Kind, name: bytes) -> str:
-    """The classes of the events that a subscription may receive. When in doubt, all."""
-    fixed = re.split(rb"[*?[\\]", name, maxsplit=1)[0] if kind is Kind.PATTERN else name
+    """Return the letters of the event classes that a subscription may receive. When in doubt, all."""
+    literal_prefix = re.split(rb"[*?[\\]", name, maxsplit=1)[0] if kind is Kind.PATTERN else name
     if kind is Kind.SHARD:
         return ""
-    is_open = fixed != name
+    has_wildcard = literal_prefix != name
     of_fields = (
-        _FIELDS if fixed.startswith(b"__subkey") or (is_open and b"__subkey".startswith(fixed)) else ""
+        _FIELDS
+        if literal_prefix.startswith(b"__subkey") or (has_wildcard and b"__subkey".startswith(literal_prefix))
+        else ""
     )
-    if not (fixed.startswith(b"__key") or (is_open and b"__key".startswith(fixed))):
+    if not (literal_prefix.startswith(b"__key") or (has_wildcard and b"__key".startswith(literal_prefix))):
         return of_fields
     if event := re.fullmatch(rb"__keyevent@[0-9*?]+__:([a-z_-]+)", name):
         return CLASS_OF.get(event[1].decode(), _PLUG_IN)
@@ -95,19 +97,28 @@ class KeyspaceNotifier(KeyObserver):
     """Publishes the events of the configured classes."""
 
     def __init__(self, context: ServerContext, pubsub: PubSub) -> None:
-        self._context, self._pubsub = context, pubsub
+        self._context = context
+        self._pubsub = pubsub
         self._classes = self._field_messages = ""
         self._audience: Counter[str] = Counter()
         """For each class, the number of channels and patterns that may receive it."""
         pubsub.on_audience = self._count_audience
 
     def _count_audience(self, kind: Kind, name: bytes, change: int) -> None:
+        """Count a subscribed name (`change` is 1) or its end (-1) for each class that it may receive.
+
+        The observer is set up again when a class gains its first name or loses its last.
+        """
         if classes := classes_heard(kind, name):
             self._audience.update(dict.fromkeys(classes, change))
             if any(self._audience[letter] == max(change, 0) for letter in classes):
                 self.apply_config()
 
     def apply_config(self) -> None:
+        """Observe just the changes and value types whose class is both configured and subscribed to.
+
+        K and E select the keyspace and keyevent messages. S, T, I and V select those about hash fields.
+        """
         configured = self._context.config.notify_keyspace_events
         self._classes = classes = "".join(each for each in configured if each in "KE" or self._audience[each])
         letters = set(classes) if "K" in classes or "E" in classes else set()
@@ -118,11 +129,14 @@ class KeyspaceNotifier(KeyObserver):
         if self._field_messages:
             self.changes = {*self.changes, Change.FIELDS_WRITTEN, Change.FIELDS_EXPIRED}
             types += (HashValue,)
-        self.types = None if letters & set("gdmna") else types
+        self.types = None if letters & set("gdmna") else types  # these classes have no fixed list of types
         self._context.keyspace.observers.add(self)
 
     def key_changed(self, event: KeyEvent) -> None:
-        database, key, name = event.database, event.key, event.name
+        """Publish the configured messages about one event."""
+        database = event.database
+        key = event.key
+        name = event.name
         if name is None:
             return
         is_heard = CLASS_OF.get(name, _PLUG_IN) in self._classes
@@ -140,7 +154,10 @@ class KeyspaceNotifier(KeyObserver):
             self._publish_fields(event, name.encode())
 
     def _publish_fields(self, event: KeyEvent, name: bytes) -> None:
-        publish, index, key = self._pubsub.publish, event.database.index, event.key
+        """Publish the subkey notifications about the hash fields that an event has changed."""
+        publish = self._pubsub.publish
+        index = event.database.index
+        key = event.key
         fields = b",".join([b"%d:%b" % (len(field), field) for field in event.fields])
         if "S" in self._field_messages:
             publish(b"__subkeyspace@%d__:%b" % (index, key), b"%b|%b" % (name, fields))

@@ -114,15 +114,18 @@ def _node_to_try(context: ServerContext, text: bytes) -> bytes:
 
 
 def _skip_all(session: Session, argv: Arguments) -> None:
+    """NACK the first command of a link's backlog with `HELD`, and skip those after it."""
     session.send_bytes(b"%b%b %b\r\n" % (NACK, NOWHERE, HELD))
     session.divert = _skip_backlog
 
 
 def _skip_backlog(session: Session, argv: Arguments) -> None:
+    """Skip a command of a NACKed backlog, and credit it to the link's next burst."""
     session.burst_bytes -= CREDIT_PER_NACK
     _skip_until_fence(session, argv)
 
 
 def _skip_until_fence(session: Session, argv: Arguments) -> None:
+    """Skip a command without a reply. After `FENCE`, the link's commands run again."""
     if argv[0] == FENCE:
         session.divert = None

@@ -28,6 +28,9 @@ def check_stays_in(database: int, entry: CommandEntry, argv: Sequence[bytes], *,
 
 
 def _named_databases(name: str, argv: Sequence[bytes]) -> Sequence[bytes]:
+    """Return the arguments of a command that are database numbers."""
     if name == "COPY":
         return [argv[at + 1] for at in range(3, len(argv) - 1) if argv[at].upper() == b"DB"]
-    return argv[1:] if name in ("SELECT", "SWAPDB") else argv[2:] if name == "MOVE" else ()
+    if name in ("SELECT", "SWAPDB"):
+        return argv[1:]
+    return argv[2:] if name == "MOVE" else ()

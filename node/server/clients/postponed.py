@@ -18,8 +18,11 @@ from shoal.node.server.state.session import Session
 
 
 class PostponedCommands:
+    """The clients whose commands wait for the end of an outage."""
+
     def __init__(self, context: ServerContext, blocked: BlockedClients) -> None:
-        self._context, self._blocked = context, blocked
+        self._context = context
+        self._blocked = blocked
         self.sessions = blocked.by_reason(BlockReason.OUTAGE)
         self.needs_retry = False
 
@@ -27,7 +30,10 @@ class PostponedCommands:
         self.needs_retry = bool(self.sessions)
 
     def add(self, session: Session, argv: Arguments, timeout_ms: int | None) -> None:
-        """`timeout_ms` is None for a command that does not block, and 0 for one that blocks for ever."""
+        """Block a client until `retry` runs its command.
+
+        `timeout_ms` is None for a command that does not block, and 0 for one that blocks for ever.
+        """
         if timeout_ms is None:
             self._blocked.block(session, Blocked(BlockReason.OUTAGE, None, argv))
         else:
@@ -40,7 +46,8 @@ class PostponedCommands:
         A read stays, because it would take `$` for a later entry if it ran again. It only has to time out.
         """
         for session in self._blocked.waiting_for(BlockReason.KEYS):
-            blocked, entry = cast(WaitingForKeys, session.blocked), session.last_entry
+            blocked = cast(WaitingForKeys, session.blocked)
+            entry = session.last_entry
             assert entry is not None
             if entry.is_write:
                 self._blocked.forget(session)
@@ -53,7 +60,10 @@ class PostponedCommands:
         self._blocked.block(session, Blocked(BlockReason.OUTAGE, deadline_ms, argv, on_timeout, argv))
 
     def _time_out(self, session: Session, reply: Reply) -> Reply:
-        """The reply says only that the client got nothing, so durable mode need not confirm it."""
+        """Return the `reply` for a blocking command that has timed out during the outage.
+
+        The reply says only that the client got nothing, so durable mode need not confirm it.
+        """
         cluster = self._context.cluster
         if cluster is not None and cluster.is_durable:
             session.skip_confirmation()

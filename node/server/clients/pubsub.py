@@ -129,12 +129,13 @@ class PubSub:
         Returns at least one confirmation, because the client waits for a reply.
         """
         subscriptions = session.subscriptions or Subscriptions()
-        word, names = _PREFIXES[kind] + b"unsubscribe", names or list(subscriptions.names[kind])
+        word = _PREFIXES[kind] + b"unsubscribe"
+        names = names or list(subscriptions.names[kind])
         replies: list[list[Reply]] = [[word, name, self.discard(session, kind, name)] for name in names]
         return Pushes(replies or [[word, None, _count(subscriptions, kind)]])
 
     def discard(self, session: Session, kind: Kind, name: bytes) -> int:
-        """The opposite of `add`."""
+        """Unsubscribe a client from one name. Returns the count for its confirmation."""
         subscriptions = session.subscriptions
         if subscriptions is None:
             return 0
@@ -169,12 +170,14 @@ class PubSub:
                 self._leave(session, channel)
 
     def _leave(self, session: Session, channel: bytes) -> None:
+        """End a client's subscription to a shard channel, and tell it so."""
         assert session.subscriptions is not None
         self._remove(session, session.subscriptions, _SHARD, channel)
         session.send(Push([b"sunsubscribe", channel, _count(session.subscriptions, _SHARD)]))
         self._end_if_empty(session)
 
     def _remove(self, session: Session, subscriptions: Subscriptions, kind: Kind, name: bytes) -> None:
+        """Remove one subscription. With the last subscriber of a name, all records of that name go too."""
         del subscriptions.names[kind][name]
         listeners = self._listeners[kind]
         del listeners[name][session]
@@ -231,14 +234,21 @@ class PubSub:
 
     def send_held(self) -> None:
         """Send the held messages, once the command's reply is queued."""
-        held, self.held = self.held, []
+        held = self.held
+        self.held = []
         for session, message in held:
             if not session.closing:
                 session.send_bytes(message)
 
     def _deliver(self, listeners: dict[Session, None], parts: tuple[bytes, ...]) -> int:
-        array, running = encode_message(parts), self.running
+        """Send a message to the listeners, and return their number.
+
+        The publisher's own copy follows its reply.
+        """
+        array = encode_message(parts)
+        running = self.running
         if running is not None and running in listeners:
+            # A RESP3 push differs from an array only in its first byte.
             self.held.append((running, b">" + array[1:] if running.resp == 3 else array))
         self.has_left_work |= send_to_all(listeners, array, running)
         if self._client_eviction.limit:
@@ -248,7 +258,7 @@ class PubSub:
 
 
 def _may_hear_server(kind: Kind, name: bytes) -> bool:
-    """The channels of keyspace notifications begin with two underscores."""
+    """Whether a subscription may receive keyspace notifications, whose channels begin with `__`."""
     return kind is _PATTERN or name.startswith(b"__")
 
 

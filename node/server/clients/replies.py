@@ -52,7 +52,8 @@ class Replies:
             return 0
         if (interceptor := self._context.gates.interceptor) is not None:
             interceptor.answered(session, reply)
-        mode, size = session.reply_mode, 0
+        mode = session.reply_mode
+        size = 0
         if reply is not NO_REPLY and (mode is ReplyMode.ON or type(reply) is Pushes):
             before = session.out_bytes
             session.send(reply)

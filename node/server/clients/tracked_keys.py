@@ -61,8 +61,12 @@ class Invalidation:
 
 
 class TrackedKeys:
+    """The table of the keys that clients may have cached, and the sending of invalidations."""
+
     def __init__(self, context: ServerContext, client_eviction: ClientEviction) -> None:
-        self._context, self._config, self._client_eviction = context, context.config, client_eviction
+        self._context = context
+        self._config = context.config
+        self._client_eviction = client_eviction
         self._sessions: dict[Tracker, Session] = {}
         self.trackers: dict[int, Tracker] = {}
         """Keyed by client ID."""
@@ -76,6 +80,7 @@ class TrackedKeys:
         self._forget_keys()
 
     def _forget_keys(self) -> None:
+        """Empty the table, without telling any client."""
         self._parts: list[dict[bytes, tuple[int, ...] | set[int]] | None] = [None] * PARTS
         """None stands for a part without keys."""
         self.key_count = self.items = 0
@@ -88,13 +93,15 @@ class TrackedKeys:
     # --- reads -------------------------------------------------------------------------------------
 
     def remember(self, tracker: Tracker, key: bytes) -> None:
+        """Record that a client has read a key, so that it gets an invalidation when the key changes."""
         number = _part_of(key)
         if (part := self._parts[number]) is None:
             part = self._parts[number] = {}
         holders = part.get(key)
         if holders is None:
             part[key] = tracker.alone
-            self.key_count, self.items = self.key_count + 1, self.items + 1
+            self.key_count = self.key_count + 1
+            self.items = self.items + 1
             if 0 < self._config.tracking_table_max_keys < self.key_count:
                 self.limit_table()
         elif tracker.client_id not in holders:
@@ -118,7 +125,9 @@ class TrackedKeys:
     # --- writes ------------------------------------------------------------------------------------
 
     def key_changed(self, event: KeyEvent) -> None:
-        key, writer = event.key, self.running if event.change is _WRITTEN else None
+        """Invalidate a changed key for its readers, and collect it for the BCAST prefixes that it matches."""
+        key = event.key
+        writer = self.running if event.change is _WRITTEN else None
         for length in self._prefix_lengths:
             if key[:length] in self._broadcasts:
                 self.to_broadcast.setdefault(key[:length], {})[key] = writer
@@ -132,8 +141,10 @@ class TrackedKeys:
             return
         if not part:
             self._parts[number] = None
-        self.key_count, self.items = self.key_count - 1, self.items - len(holders)
-        invalidation, is_measured = Invalidation([key]), self._client_eviction.limit
+        self.key_count = self.key_count - 1
+        self.items = self.items - len(holders)
+        invalidation = Invalidation([key])
+        is_measured = self._client_eviction.limit
         for client in holders:
             tracker = self.trackers.get(client)
             if tracker is None or tracker.prefixes is not None:
@@ -146,6 +157,7 @@ class TrackedKeys:
                 self._send_or_hold(tracker, invalidation)
 
     def invalidate_all(self) -> None:
+        """Tell every tracking client to drop its whole cache, and empty the table."""
         invalidation = Invalidation(None)
         for tracker in list(self.trackers.values()):
             self._send_or_hold(tracker, invalidation)
@@ -154,6 +166,7 @@ class TrackedKeys:
     # --- sending -------------------------------------------------------------------------------------
 
     def _send_or_hold(self, tracker: Tracker, invalidation: Invalidation) -> None:
+        """Send an invalidation, or keep it until after the reply if the client's own command is running."""
         if self._sessions[tracker] is self.running:
             tracker.pending.append(invalidation.keys)
         else:
@@ -161,13 +174,15 @@ class TrackedKeys:
 
     def send_pending(self, tracker: Tracker) -> None:
         """Send the invalidations that were held back during the client's own command."""
-        pending, tracker.pending = tracker.pending, []
+        pending = tracker.pending
+        tracker.pending = []
         for keys in pending:
             self._send(tracker, Invalidation(keys))
 
     def broadcast(self) -> None:
         """Send this turn's BCAST invalidations, one message per prefix."""
-        to_broadcast, self.to_broadcast = self.to_broadcast, {}
+        to_broadcast = self.to_broadcast
+        self.to_broadcast = {}
         for prefix, changed in sorted(to_broadcast.items()):
             invalidation = Invalidation(sorted(changed))
             for tracker in list(self._broadcasts[prefix]):

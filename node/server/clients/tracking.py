@@ -32,7 +32,8 @@ if IS_COMPILED and not TYPE_CHECKING:
 else:
     from shoal.node.server.clients.tracked_keys import TrackedKeys
 
-_READONLY, _PUBSUB = int(Flag.READONLY), int(Flag.PUBSUB)
+_READONLY = int(Flag.READONLY)
+_PUBSUB = int(Flag.PUBSUB)
 
 
 class Tracking(TrackedKeys, KeyObserver):
@@ -46,8 +47,12 @@ class Tracking(TrackedKeys, KeyObserver):
         return len(self._broadcasts)
 
     def _subscribe(self) -> None:
-        """As in Redis, a client gets an invalidation before the keyspace notification of the same write."""
-        self.prefixes, self.exact_keys = self._broadcasts, self
+        """Observe the tracked keys and the BCAST prefixes, or stop observing if no client tracks.
+
+        As in Redis, a client gets an invalidation before the keyspace notification of the same write.
+        """
+        self.prefixes = self._broadcasts
+        self.exact_keys = self
         if self.trackers:
             self._context.keyspace.observers.add(self, first=True)
         else:

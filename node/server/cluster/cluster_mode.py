@@ -464,6 +464,11 @@ class ClusterMode:
                 raise AssertionError(f"unhandled effect {effect!r}")
 
     def _become_primary(self, has_all_writes: bool) -> None:
+        """Stop replicating, and pass the former primary's ID to `on_promotion` if no write is missing.
+
+        With that ID, `doubt_log.py` keeps the former primary's record of unanswered MIGRATEs. Without it, the
+        record may be outdated, and is dropped. In durable mode, a successor has every confirmed write.
+        """
         predecessor = self._primary_id if has_all_writes or self.machine.is_durable else None
         self._primary_id = None
         self._replication.become_primary()

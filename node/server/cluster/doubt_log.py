@@ -171,6 +171,7 @@ class DoubtLog:
         self._write(IN_DOUBT, doubts)
 
     def _write(self, prefix: bytes, doubts: Doubts) -> None:
+        """Apply a change of this kind, and send it to the AOF and the replicas. An empty one is skipped."""
         if doubts and self._context.cluster is not None:
             argument = prefix + format_keys(self._context.cluster.view.myself.id, doubts)
             self.apply(argument)
@@ -210,6 +211,7 @@ class DoubtLog:
             return self._keys.author, {}
 
     def _change(self, argument: bytes) -> None:
+        """Add or remove the keys of an IN_DOUBT or SETTLED record. One by a new author replaces the set."""
         author, keys = self._parse(argument)
         if author != self._keys.author:  # a new primary's first record has all that it knows
             self._keys.by_slot.clear()

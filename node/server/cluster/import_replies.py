@@ -66,6 +66,7 @@ class ImportReplies:
         self._hold(session, MAX_SETSLOT_WAIT_MS)
 
     def _hold(self, session: Session, wait_ms: int) -> None:
+        """Make the session's next output wait, unless there is no replica or durable mode holds it anyway."""
         cluster = self._context.cluster
         if cluster is not None and cluster.view.myself.replicas and not self._context.gates.is_durable:
             self._wait_ms[session] = wait_ms
@@ -84,6 +85,10 @@ class ImportReplies:
                 del self.held[session]
 
     def _take_output(self, session: Session, batches: deque[_Batch]) -> None:
+        """Move the session's output of this turn into a new batch if it must wait, or else the last one.
+
+        A later reply that needs no acknowledgment must still not overtake a held one.
+        """
         if session.out:
             if session in self._wait_ms:
                 batches.append(self._begin_batch(self._wait_ms[session]))
@@ -96,12 +101,15 @@ class ImportReplies:
             self._wait_ms.pop(session, None)
 
     def _begin_batch(self, wait_ms: int) -> _Batch:
+        """Ask the replicas for an acknowledgment, and return an empty batch that waits for it."""
         return _Batch([], self.journal.request_acks(), self._context.keyspace.steady_ms + wait_ms)
 
     def _awaited_replicas(self, batch: _Batch) -> list[str]:
+        """Return the IDs of the replicas that the batch still waits for. Lagging ones are left out."""
         return [each for each in self.journal.replicas_behind(batch.position) if each not in self.lagging]
 
     def _release(self, session: Session, batch: _Batch) -> None:
+        """Give a batch's replies back to the session, so that this turn sends them."""
         if not session.out:
             self._context.outgoing.append(session)
         session.out += batch.output

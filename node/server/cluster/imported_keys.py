@@ -16,6 +16,7 @@ as a RESTORE, so a promoted replica knows them too, as does a node that restarts
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Iterable, Mapping
 from itertools import islice
 
@@ -31,11 +32,10 @@ MAX_ARRIVALS = 4096
 class _Arrival:
     """Watches an imported key, and notes whether it is changed on this node."""
 
-    __slots__ = ("closings", "is_changed", "slot")
+    __slots__ = ("is_changed", "slot")
 
-    def __init__(self, slot: int, closings: int) -> None:
+    def __init__(self, slot: int) -> None:
         self.slot = slot
-        self.closings = closings
         self.is_changed = False
 
     def watched_key_changed(self) -> None:
@@ -50,8 +50,7 @@ class ImportedKeys(KeyObserver):
     def __init__(self, context: ServerContext) -> None:
         self._context = context
         self._by_key: dict[bytes, _Arrival] = {}
-        self._closings: dict[int, int] = {}
-        """How often each slot was closed. That outdates its arrivals without a search for them."""
+        self._by_slot: defaultdict[int, set[bytes]] = defaultdict(set)
         if self._context.config.cluster_enabled:
             self._context.keyspace.observers.add(self)
 
@@ -68,13 +67,13 @@ class ImportedKeys(KeyObserver):
         if not (self._context.config.cluster_enabled and self._is_importing(slot)):
             return
         database = self._context.keyspace.databases[0]
-        closings = self._closings.get(slot, 0)
         for key, value in values.items():
             if key in self._by_key:
                 self._forget([key])
             if not isinstance(value, Stream):
-                arrival = _Arrival(slot, closings)
+                arrival = _Arrival(slot)
                 self._by_key[key] = arrival
+                self._by_slot[slot].add(key)
                 database.watch(key, arrival)
         if len(self._by_key) > MAX_ARRIVALS:
             self._forget(islice(self._by_key, len(self._by_key) - MAX_ARRIVALS))
@@ -83,26 +82,27 @@ class ImportedKeys(KeyObserver):
         """Whether the slot is still importing and all these keys are unchanged since they arrived."""
         arrivals = [self._by_key.get(key) for key in keys]
         return self._is_importing(slot) and all(
-            arrival is not None and not arrival.is_changed and arrival.closings == self._closings.get(slot, 0)
-            for arrival in arrivals
+            arrival is not None and not arrival.is_changed for arrival in arrivals
         )
 
     def slot_closed(self, slot: int) -> None:
-        """Outdate the slot's arrivals, even if it is opened again before the next tick."""
-        if self._by_key:
-            self._closings[slot] = self._closings.get(slot, 0) + 1
+        """Forget the slot's arrivals now, because it may be opened again before the next tick."""
+        if slot in self._by_slot:
+            self._forget(self._by_slot[slot])
+            del self._by_slot[slot]
 
     def tick(self) -> None:
-        """Forget the arrivals in slots that have been closed."""
-        if self._by_key:
-            self._forget([key for key, one in self._by_key.items() if not self._is_importing(one.slot)])
-        else:
-            self._closings.clear()
+        """Forget the arrivals in slots that were closed without SETSLOT, for example by a claim."""
+        for slot in list(self._by_slot):
+            if not self._is_importing(slot):
+                self.slot_closed(slot)
 
     def _forget(self, keys: Iterable[bytes]) -> None:
         database = self._context.keyspace.databases[0]
         for key in list(keys):
-            database.unwatch(key, self._by_key.pop(key))
+            arrival = self._by_key.pop(key)
+            self._by_slot[arrival.slot].remove(key)
+            database.unwatch(key, arrival)
 
     def _is_importing(self, slot: int) -> bool:
         """Whether the slot is, or may be, importing.

@@ -18,6 +18,8 @@ from shoal.node.server.state.context import ServerContext
 
 
 class LayoutSteps:
+    """Performs the layout controller's effects, and reports to it how each migration has ended."""
+
     def __init__(
         self, context: ServerContext, cluster: ClusterMode, migrations: SlotMigrations, shared: SharedState
     ) -> None:

@@ -109,7 +109,8 @@ class KeysInFlight:
     def begin(self, request: MigrateKeys) -> None:
         """Hold writes to the keys and ask the runtime to send them."""
         self._protected.add(id(request))
-        self._context.gates.migrating_keys |= frozenset(request.names)
+        gates = self._context.gates
+        gates.set_migrating_keys(gates.migrating_keys.union(request.names))
         self._hold_hashes(request, 1)
         if request.slot_target is not None:
             self._doubt_log.record_sent(moving.key for moving in request.keys)
@@ -127,8 +128,8 @@ class KeysInFlight:
     def _release(self, keys: Iterable[bytes]) -> None:
         """Allow writes to these keys again, and serve the clients that are blocked on them."""
         gates = self._context.gates
-        gates.migrating_keys = gates.migrating_keys.difference(keys)
-        if not gates.migrating_keys:
+        gates.set_migrating_keys(gates.migrating_keys.difference(keys))
+        if gates.holds_migrate and not gates.migrating_keys:
             gates.holds_migrate = False
         self._blocked_on_keys.release()
 

@@ -182,7 +182,8 @@ def acl_whoami(session: ServerSession) -> Reply:
 )
 def acl_dryrun(session: ServerSession, name: bytes, *line: bytes) -> Reply:
     argv = list(line)
-    acl, table = session.server.acl, session.server.table
+    acl = session.server.acl
+    table = session.server.table
     user = acl.users.get(name)
     if user is None:
         raise CommandError(b"ERR User '%b' not found" % name)
@@ -222,7 +223,8 @@ def acl_cat(session: ServerSession, *category: bytes) -> Reply:
 
 def _categories(session: ServerSession) -> dict[str, int]:
     """Return the bits of each category's commands, without those that the emulated server lacks."""
-    catalog, emulation = session.server.acl.catalog, session.emulation
+    catalog = session.server.acl.catalog
+    emulation = session.emulation
     if emulation is None:
         return {name: category.members for name, category in catalog.categories.items()}
     offered = sum(entry.bit for entry in catalog if emulation.has(entry.spec))
@@ -250,7 +252,7 @@ def acl_genpass(session: ServerSession, *size: bytes) -> Reply:
             "ERR ACL GENPASS argument must be the number of bits for the output password, a positive number"
             f" up to {PASSWORD_MAX_BITS}"
         )
-    digits = (bits + 3) // 4
+    digits = (bits + 3) // 4  # four bits per hex digit, rounded up
     try:
         return session.server.host.random_bytes(digits).hex()[:digits].encode()
     except OSError as error:

@@ -106,7 +106,8 @@ def client_info(session: ServerSession) -> Reply:
     merged=Merged.SPECIAL,
 )
 def client_list(session: ServerSession, *options: bytes) -> Reply:
-    by_id = {at: each for at, each in visible_clients(session).items() if not each.closing or each is session}
+    visible = visible_clients(session)
+    by_id = {number: each for number, each in visible.items() if not each.closing or each is session}
     numbers = list(by_id)
     if _has_valkey_filters(session):
         matches = parse_filters(options, session, session.server.acl.users, skips_caller=False)
@@ -120,8 +121,11 @@ def client_list(session: ServerSession, *options: bytes) -> Reply:
             numbers = [number for number in map(_client_id, options[1:]) if number in by_id]
         else:
             raise CommandError(SYNTAX_ERROR)
-    asking = (b"CLIENT", b"LIST", *options)
-    lines = [describe(by_id[at], *(asking if by_id[at] is session else ()), shown_id=at) for at in numbers]
+    running = (b"CLIENT", b"LIST", *options)  # it counts in the caller's own query buffer
+    lines = [
+        describe(by_id[number], *(running if by_id[number] is session else ()), shown_id=number)
+        for number in numbers
+    ]
     return Verbatim(b"".join(line + b"\n" for line in lines))
 
 
@@ -131,6 +135,7 @@ def _has_valkey_filters(session: ServerSession) -> bool:
 
 
 def _kill_test(session: ServerSession, filters: Sequence[bytes]) -> ClientTest:
+    """Parse the filters of CLIENT KILL into a test. By default, it spares the caller."""
     users = session.server.acl.users
     if _has_valkey_filters(session):
         return parse_filters(filters, session, users, skips_caller=True)
@@ -139,7 +144,10 @@ def _kill_test(session: ServerSession, filters: Sequence[bytes]) -> ClientTest:
 
 
 def visible_clients(session: ServerSession) -> dict[int, Session]:
-    """By the ids that this client knows. A plain one sees no nodes, and ids that no other node has."""
+    """Return the clients that `session` can see, by the IDs under which it knows them.
+
+    A client of the plain port sees no connections of nodes, and sees IDs that are unique in the cluster.
+    """
     server = session.server
     if not session.is_plain:
         return {client.id: client for client in server.all_clients()}
@@ -226,7 +234,7 @@ def client_kill(session: ServerSession, *args: bytes) -> Reply:
     filters = (b"ADDR", args[0], b"SKIPME", b"no") if is_old_style else args
     matches = _kill_test(session, filters)
     primary_link = session.server.replication.primary_link
-    victims = [each for at, each in visible_clients(session).items() if matches(at, each)]
+    victims = [each for number, each in visible_clients(session).items() if matches(number, each)]
     for victim in victims:
         if victim is session:
             session.close_after_reply()
@@ -341,7 +349,9 @@ def client_reply(session: ServerSession, mode: bytes) -> Reply:
     merged=Merged.FIRST,
 )
 def client_pause(session: ServerSession, timeout: bytes, *mode: bytes) -> Reply:
-    keyword = mode[0].lower() if len(mode) == 1 else b"" if mode else b"all"
+    keyword = b"all"
+    if mode:
+        keyword = mode[0].lower() if len(mode) == 1 else b""
     if keyword not in (b"write", b"all"):
         raise CommandError("ERR CLIENT PAUSE mode must be WRITE or ALL")
     milliseconds = parse_timeout_ms(timeout, session.now_ms)

@@ -11,6 +11,7 @@ from shoal.node.commands.spec import Arg, CommandSpec, Flag, KeyUse, RunsOn
 from shoal.node.dataset.algorithms.glob import compile_glob
 from shoal.node.resp.replies import CommandError, Reply, SetReply, Status
 from shoal.node.server.commands.command_docs import command_docs, command_info, use_names
+from shoal.node.server.emulation.emulation import Attempt
 from shoal.node.server.sentinel_port import is_sentinel_command
 from shoal.node.server.server_session import ServerSession
 
@@ -124,7 +125,8 @@ def command_list(session: ServerSession, *options: bytes) -> Reply:
         return [spec.full_name.encode() for spec in _with_subcommands(session)]
     if len(options) != 3 or options[0].lower() != b"filterby":
         raise CommandError("ERR syntax error")
-    kind, wanted = options[1].lower(), options[2].lower()
+    kind = options[1].lower()
+    wanted = options[2].lower()
     if kind == b"module":
         plug_in = options[2].decode("utf-8", "replace")
         return [s.full_name.encode() for s in _with_subcommands(session) if plug_in_name(s) == plug_in]
@@ -181,7 +183,11 @@ def _all_docs(commands: Mapping[bytes, CommandSpec] = COMMANDS) -> Reply:
 
 
 def _fixed(session: ServerSession, describe: Callable[..., Reply]) -> Reply:
-    """Describing all commands takes milliseconds, and clients ask when they connect. Sentinel has few."""
+    """Return the reply of `describe` for all commands that this client sees, from a cache.
+
+    Describing them takes milliseconds, and clients ask when they connect. The Sentinel port has only a few,
+    and needs no cache.
+    """
     if session.is_on_sentinel_port:
         return describe(_commands(session))
     if session.emulation is not None:
@@ -194,6 +200,7 @@ def _declared(session: ServerSession) -> Mapping[bytes, CommandSpec]:
 
 
 def _commands(session: ServerSession) -> Mapping[bytes, CommandSpec]:
+    """The commands that this client sees. The Sentinel port offers only some commands and subcommands."""
     commands = _declared(session)
     if not session.is_on_sentinel_port:
         return commands
@@ -224,6 +231,9 @@ def _keys(session: ServerSession, argv: tuple[bytes, ...]) -> list[tuple[bytes, 
     if spec is not None and spec.subcommands and len(argv) > 1:
         spec = spec.subcommands.get(argv[1].lower())
     if spec is None:
+        if session.emulation is not None:  # a cluster client asks this first, and then sends nothing
+            attempt = Attempt(session.client, (b"COMMAND", b"GETKEYS", *argv))
+            session.emulation.report_if_lacking(argv, attempt)
         raise CommandError("ERR Invalid command specified")
     if all(key.use & KeyUse.NOT_KEY for key in spec.keys):
         raise CommandError("ERR The command has no key arguments")

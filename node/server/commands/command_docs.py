@@ -106,6 +106,7 @@ def _names(names: Sequence[str]) -> SetReply:
 
 
 def _key_spec(key: KeySpec) -> Reply:
+    """Render a key specification: `begin_search` locates the first key, and `find_keys` the others."""
     begin: dict[bytes, Reply]
     find: dict[bytes, Reply]
     if key.keyword is not None:
@@ -131,6 +132,7 @@ def _key_spec(key: KeySpec) -> Reply:
 
 
 def _argument(argument: Arg) -> Reply:
+    """Render one argument for COMMAND DOCS, with those nested in it."""
     shown: dict[bytes, Reply] = {b"name": argument.name.encode(), b"type": argument.type.encode()}
     if not argument.arguments:
         shown[b"display_text"] = argument.name.encode()

@@ -101,7 +101,10 @@ def change_on_all_nodes(
     args: Sequence[bytes],
     check: Callable[[], None] = lambda: None,
 ) -> Reply:
-    """`check` runs once a majority has answered, because the user may have changed by then."""
+    """Change directives on all nodes, through the shared state. Raises CommandError for an unshareable one.
+
+    `check` runs once a majority has answered, because the user's permissions may have changed by then.
+    """
     with refusing_changes():
         changes = parse_changes(session, args)
         for name, _ in changes:
@@ -128,6 +131,7 @@ def parse_changes(session: ServerSession, args: Sequence[bytes]) -> list[tuple[s
 
 @contextmanager
 def refusing_changes() -> Iterator[None]:
+    """Turn a ChangeError into the error reply of CONFIG SET."""
     try:
         yield
     except ChangeError as error:
@@ -135,7 +139,10 @@ def refusing_changes() -> Iterator[None]:
 
 
 def _share_layout(server: Server, names: tuple[bytes, ...]) -> None:
-    """Not a hook, because a hook may be undone, and a layout that other nodes have seen cannot."""
+    """Tell the cluster about a new `cluster-layout`, if that is among the changed directives.
+
+    This is no hook, because a hook may be undone, and a layout that other nodes have seen cannot.
+    """
     layout = server.config.cluster_layout
     if server.cluster is not None and layout is not None and b"cluster-layout" in map(bytes.lower, names):
         server.cluster.step(LayoutSet(layout))

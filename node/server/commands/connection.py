@@ -170,6 +170,7 @@ def hello(session: ServerSession, *args: bytes) -> Reply:
 
 
 def _identity(release: Release) -> dict[bytes, Reply]:
+    """The fields of HELLO that name an emulated server."""
     if release.is_rebranded:
         return {b"server": release.product.encode(), b"version": release.version.encode()}
     return {b"version": release.redis_version.encode()}
@@ -181,7 +182,8 @@ def _hello_options(session: ServerSession, args: tuple[bytes, ...]) -> bytes | N
     login: tuple[bytes, bytes] | None = None
     position = 0
     while position < len(args):
-        keyword, rest = args[position].lower(), args[position + 1 :]
+        keyword = args[position].lower()
+        rest = args[position + 1 :]
         if keyword == b"auth" and len(rest) >= 2:
             login = rest[0], rest[1]
             position += 3

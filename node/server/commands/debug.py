@@ -62,7 +62,7 @@ Subcommand = Callable[..., Reply]
 def debug(session: ServerSession, name: bytes, *args: bytes) -> Reply:
     session.require_permission("DEBUG", session.server.config.enable_debug_command)
     found = _SUBCOMMANDS.get(name.lower())
-    if found is None or not found[1] <= len(args) <= found[2]:
+    if found is None or not found[1] <= len(args) <= found[2]:  # its range of arguments
         raise CommandError(
             b"ERR unknown subcommand or wrong number of arguments for '%b'. Try DEBUG HELP." % quoted(name)
         )
@@ -129,6 +129,7 @@ def _digest_value(session: ServerSession, *keys: bytes) -> Reply:
 
 
 def _object(session: ServerSession, key: bytes) -> Reply:
+    """Describe a key in Redis's format. Its length is that of DUMP, without the type byte and the footer."""
     value = session.db.stored(key)  # includes expired keys
     if value is None:
         raise CommandError("ERR no such key")
@@ -142,6 +143,10 @@ def _object(session: ServerSession, key: bytes) -> Reply:
 
 
 def _populate(session: ServerSession, count: bytes, prefix: bytes = b"key", size: bytes = b"0") -> Reply:
+    """Create `count` string keys, `prefix:0` and so on.
+
+    Existing keys stay, and `size` cuts or pads the values.
+    """
     check_none_leaving(session.server.gates)
     length = _positive(size)
     for number in range(_positive(count)):
@@ -253,6 +258,7 @@ def _stringmatch_len(session: ServerSession, length: bytes, pattern: bytes) -> R
 
 
 def _protocol(session: ServerSession, name: bytes) -> Reply:
+    """Reply with a sample of one RESP type, for the tests of client libraries."""
     kind = name.lower()
     if kind == b"push":
         if session.resp == 2:

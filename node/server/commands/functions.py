@@ -60,6 +60,7 @@ def fcall_ro(session: ServerSession, name: bytes, key_count: bytes, *args: bytes
 def _call(
     session: ServerSession, name: bytes, key_count: bytes, args: tuple[bytes, ...], read_only: bool
 ) -> Reply:
+    """Run a library function. The first `key_count` of `args` are its keys."""
     scripts = session.server.scripts
     function = scripts.functions.find(name)
     if function is None:
@@ -296,7 +297,9 @@ def function_restore(session: ServerSession, payload: bytes, *policy: bytes) -> 
     how = policy[0].lower() if policy else b"append"
     if how not in (b"flush", b"append", b"replace"):
         raise CommandError("ERR Wrong restore policy given, value should be either FLUSH, APPEND or REPLACE.")
-    codes, flush, replace = restore_functions(payload), how == b"flush", how == b"replace"
+    codes = restore_functions(payload)
+    flush = how == b"flush"
+    replace = how == b"replace"
     if codes and not session.is_replay:
         session.server.scripts.functions.require_lua()
     if shared := session.shared_state:

@@ -23,7 +23,9 @@ if TYPE_CHECKING:
 @dataclass(frozen=True, slots=True)
 class Handover:
     successor: Node
+    """The replica that was asked to take over."""
     until_ms: int
+    """When the shutdown stops waiting for it."""
 
     def is_over(self, server: Server) -> bool:
         """Whether it has succeeded or timed out, or the successor has stopped too.
@@ -44,7 +46,8 @@ def begin_handover(server: Server) -> Handover | None:
     """Ask the best replica to take over. Return None if there are no slots or no suitable replica."""
     if server.cluster is None or not owns_slots(server):
         return None
-    log, stream = server.context.log, server.replication.stream
+    log = server.context.log
+    stream = server.replication.stream
     if server.scripts.busy is not None:
         log(Level.WARNING, "No failover before the shutdown: a script is running.")
         return None

@@ -38,7 +38,7 @@ def _positions_after_keys(argv: Sequence[bytes]) -> list[int]:
 
 def _keys_position(argv: Sequence[bytes]) -> int:
     """Return the position of a KEYS option that has keys, or 0. Skips user names and passwords."""
-    position = 6
+    position = 6  # the options follow host, port, key, database and timeout
     while position < len(argv) - 1:
         keyword = argv[position].upper()
         if keyword == b"KEYS":
@@ -107,7 +107,8 @@ def migrate(
     if session.in_exec:
         raise CommandError("ERR MIGRATE inside a transaction is not allowed, since it has to wait")
     copy, replace, credentials, keys = _parse_options(key, options)
-    target_host, target_port = host.decode("latin-1"), require_integer(port)
+    target_host = host.decode("latin-1")
+    target_port = require_integer(port)
     target_database = require_integer(destination)
     timeout_ms = require_integer(timeout)
     if not keys:
@@ -119,6 +120,8 @@ def migrate(
         if session.is_clustered and not session.server.gates.serves_any_slot  # all keys are in one slot
         else [(key, value) for key in keys if (value := database.peek(key)) is not None]
     )
+    # A tombstone is a key in doubt that no longer exists here. If the keys leave with their slot, the target
+    # must delete the copy that an earlier attempt may have left.
     slot_target = None if copy or database.index or target_database else _slot_target(session, slot)
     tombstones = () if slot_target is None else _tombstones_among(session, keys)
     if not (existing or tombstones):
@@ -173,7 +176,8 @@ def _parse_options(
     keys = [key]
     position = 0
     while position < len(options):
-        keyword, rest = options[position].lower(), options[position + 1 :]
+        keyword = options[position].lower()
+        rest = options[position + 1 :]
         if keyword == b"copy":
             copy = True
         elif keyword == b"replace":

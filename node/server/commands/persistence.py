@@ -78,6 +78,7 @@ def bgsave(session: ServerSession, *options: bytes) -> Reply:
 
 
 def _cancel_save(session: ServerSession) -> Reply:
+    """BGSAVE CANCEL: abort the running background save, or else drop a scheduled one."""
     server = session.server
     if server.pause.shutdown_until_ms:
         raise CommandError("ERR A shutdown is in progress. Use SHUTDOWN ABORT to cancel it.")

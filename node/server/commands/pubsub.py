@@ -164,7 +164,11 @@ def _forward(session: ServerSession, channel: bytes, message: bytes, *, sharded:
 
 
 def _stream_reaches_all(session: ServerSession) -> bool:
-    """In a single shard, the stream is much cheaper than the bus. In durable mode, it would need a marker."""
+    """Whether to publish through the replication stream instead of the cluster bus.
+
+    In a single shard, that is much cheaper. It needs a primary whose replicas are all the other nodes. In
+    durable mode, the stream would need a marker.
+    """
     server = session.server
     assert server.cluster is not None
     if session.is_replay:
@@ -218,6 +222,7 @@ def pubsub_shardchannels(session: ServerSession, *pattern: bytes) -> Reply:
 
 
 def _names(listeners: Listeners, pattern: tuple[bytes, ...], subcommand: str) -> Reply:
+    """List the channels that have subscribers and match the optional pattern."""
     if len(pattern) > 1:
         raise CommandError(
             f"ERR unknown subcommand or wrong number of arguments for '{subcommand}'. Try PUBSUB HELP."

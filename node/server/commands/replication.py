@@ -146,7 +146,9 @@ def failover(session: ServerSession, *options: bytes) -> Reply:
 
 def _failover_options(args: list[bytes]) -> tuple[tuple[str, int] | None, int | None, bool]:
     """Return the target, the timeout in milliseconds, and whether FORCE was given."""
-    target, timeout_ms, force = None, None, False
+    target = None
+    timeout_ms = None
+    force = False
     while args:
         option = args.pop(0).lower()
         if option == b"timeout" and args and timeout_ms is None:
@@ -154,7 +156,8 @@ def _failover_options(args: list[bytes]) -> tuple[tuple[str, int] | None, int | 
             if timeout_ms <= 0:
                 raise CommandError("ERR FAILOVER timeout must be greater than 0")
         elif option == b"to" and len(args) >= 2 and target is None:
-            host, port = args.pop(0), require_integer(args.pop(0))
+            host = args.pop(0)
+            port = require_integer(args.pop(0))
             target = (host.decode("utf-8", "surrogateescape"), port)
         elif option == b"force" and not force:
             force = True
@@ -179,10 +182,12 @@ def _failover_options(args: list[bytes]) -> tuple[tuple[str, int] | None, int | 
 )
 def role(session: ServerSession) -> Reply:
     if session.is_on_sentinel_port:
-        view, name = known_view(session.server.context), session.server.config.cluster_sentinel_name
+        view = known_view(session.server.context)
+        name = session.server.config.cluster_sentinel_name
         return [b"sentinel", [name.encode()] if view is not None and sole_owner(view) else []]
     replication = session.server.replication
-    primary_link, offset = replication.primary_link, replication.history.offset
+    primary_link = replication.primary_link
+    offset = replication.history.offset
     if primary_link is not None:
         shown = offset if primary_link.is_connected else -1
         return [
@@ -217,7 +222,8 @@ def role(session: ServerSession) -> Reply:
 def psync(session: ServerSession, replid: bytes, offset: bytes, *request: bytes) -> Reply:
     if session.is_replica_link:
         return NO_REPLY
-    replication, name = session.server.replication, replid.decode("latin-1")
+    replication = session.server.replication
+    name = replid.decode("latin-1")
     if request and request[0].lower() == b"failover":
         replication.take_over(name)
     number = parse_integer(offset)
@@ -261,6 +267,8 @@ def replconf(session: ServerSession, *args: bytes) -> Reply:
     replication = session.server.replication
     for option, value in zip(args[::2], args[1::2], strict=True):
         name = option.lower()
+        # The primary also uses GETACK to carry Shoal's own records, because other servers ignore its
+        # argument.
         if name == b"getack" and session.is_replay and value.startswith(pop_log.PREFIXES):
             session.server.pop_log.apply(value)
             return NO_REPLY
@@ -277,6 +285,7 @@ def replconf(session: ServerSession, *args: bytes) -> Reply:
                     session.server.slot_migrations.journal.receive_getack(value)
                 replication.primary_link.acknowledge()
             return NO_REPLY
+        # A trial login asks whether this user could replicate.
         if (name, value) == (b"capa", TRIES_LOGIN) and (entry := session.server.table.look_up([b"psync"])):
             session.server.acl.check(session, entry.spec, [b"psync", b"?", b"-1"])
         replica = replication.psync_server.replica_of(session)
@@ -294,6 +303,7 @@ def replconf(session: ServerSession, *args: bytes) -> Reply:
 
 
 def _set_replica_option(replica: Replica, name: bytes, value: bytes, option: bytes) -> None:
+    """Record one option of REPLCONF. `name` is `option` in lower case. Unknown capabilities are ignored."""
     if name == b"listening-port":
         replica.port = require_integer(value)
     elif name == b"ip-address":
@@ -335,7 +345,8 @@ def _set_replica_option(replica: Replica, name: bytes, value: bytes, option: byt
         if any(part.lower() != b"functions" for part in parts):
             shown = value.decode("utf-8", "replace")
             raise CommandError(f"ERR Unsupported rdb-filter-only option: {shown}")
-        replica.wants_data, replica.wants_functions = False, bool(parts)
+        replica.wants_data = False
+        replica.wants_functions = bool(parts)
     elif name == b"version":
         # Only Shoal and Valkey 8.0 or later send this option.
         replica.knows_open_slots = True

@@ -69,6 +69,7 @@ def eval_script_ro(session: ServerSession, body: bytes, key_count: bytes, *args:
 def _evaluate(
     session: ServerSession, body: bytes, key_count: bytes, args: Sequence[bytes], read_only: bool
 ) -> Reply:
+    """Run the script of an EVAL, under the debugger if the client has asked for that."""
     scripts = session.server.scripts
     if session.debugs_scripts and not session.in_exec:
         return scripts.debug(session, body, partial(_load_and_run, session, body, key_count, args, read_only))
@@ -129,11 +130,12 @@ def evalsha_ro(session: ServerSession, digest: bytes, key_count: bytes, *args: b
 def _evaluate_cached(
     session: ServerSession, digest: bytes, key_count: bytes, args: Sequence[bytes], read_only: bool
 ) -> Reply:
+    """Run a cached script by its digest, or raise NOSCRIPT."""
     scripts = session.server.scripts
     script = scripts.cache.of_digest(digest)
     if script is None:
         if len(digest) == _DIGEST_LENGTH:
-            _count_keys(key_count, args)
+            _count_keys(key_count, args)  # an invalid count is reported before NOSCRIPT
         raise CommandError(_NO_SCRIPT)
     keys = _count_keys(key_count, args)
     scripts.cache.use(script)

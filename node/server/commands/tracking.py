@@ -64,6 +64,7 @@ def client_tracking(session: ServerSession, switch: bytes, *options: bytes) -> R
 
 
 def _parse(session: ServerSession, options: Sequence[bytes]) -> _TrackingOptions:
+    """Parse the options of CLIENT TRACKING."""
     requested = _TrackingOptions()
     args = iter(options)
     left = len(options)
@@ -113,7 +114,8 @@ def _check(tracker: Tracker | None, requested: _TrackingOptions) -> None:
 
 def _check_prefixes(prefixes: Sequence[bytes], existing: Collection[bytes]) -> None:
     """Reject overlapping prefixes, which would invalidate a key twice."""
-    overlapping, shortest = set[bytes](), None
+    overlapping = set[bytes]()
+    shortest = None
     for prefix in sorted([*prefixes, *existing]):  # a prefix comes right before those that extend it
         if shortest is not None and prefix.startswith(shortest):
             overlapping |= {shortest, prefix}
@@ -131,10 +133,13 @@ def _check_prefixes(prefixes: Sequence[bytes], existing: Collection[bytes]) -> N
 
 
 def _track(session: ServerSession, requested: _TrackingOptions) -> None:
+    """Turn tracking on with these options. BCAST without a prefix covers all keys."""
     tracking = session.server.tracking
     tracker = tracking.begin(session)
     tracking.redirect(tracker, requested.redirect)
-    tracker.opt_in, tracker.opt_out, tracker.no_loop = requested.opt_in, requested.opt_out, requested.no_loop
+    tracker.opt_in = requested.opt_in
+    tracker.opt_out = requested.opt_out
+    tracker.no_loop = requested.no_loop
     if requested.broadcast:
         tracking.broadcast_to(tracker, requested.prefixes or [b""])
 
@@ -151,7 +156,8 @@ def _track(session: ServerSession, requested: _TrackingOptions) -> None:
     runs_on=RunsOn.ENTRY,
 )
 def client_caching(session: ServerSession, mode: bytes) -> Reply:
-    tracker, keyword = session.tracker, mode.lower()
+    tracker = session.tracker
+    keyword = mode.lower()
     if tracker is None:
         raise CommandError(
             "ERR CLIENT CACHING can be called only when the client is in tracking mode with OPTIN or OPTOUT"
@@ -202,6 +208,7 @@ def client_trackinginfo(session: ServerSession) -> Reply:
 
 
 def _flags(tracker: Tracker | None) -> list[bytes]:
+    """The flags that CLIENT TRACKINGINFO reports."""
     if tracker is None:
         return [b"off"]
     flags = [

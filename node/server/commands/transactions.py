@@ -20,6 +20,7 @@ from shoal.node.commands.spec import (
 )
 from shoal.node.resp.parser import Arguments
 from shoal.node.resp.replies import NULL_ARRAY, OK, CommandError, Reply
+from shoal.node.server.emulation.emulation import Attempt
 from shoal.node.server.server_session import ServerSession
 from shoal.node.server.state.command_entry import CommandEntry
 from shoal.node.server.state.transaction import EXEC_ARITY, OPERANDS, Transaction, condition_keys
@@ -71,7 +72,10 @@ _DISCARDED = b"EXECABORT Transaction discarded because of: "
 
 
 def _conditions_hold(session: ServerSession, argv: Sequence[bytes]) -> bool:
-    """The syntax is checked first: ACL saw no keys in a malformed line, so it must not read any."""
+    """Whether all conditions of EXEC (IFEQ, IFNE, NX, XX) hold. Raises EXECABORT for an invalid one.
+
+    The syntax is checked first: ACL saw no keys in a malformed line, so it must not read any.
+    """
     positions = condition_keys(argv)
     if not positions:
         raise CommandError(_DISCARDED + b"invalid check condition syntax")
@@ -125,6 +129,7 @@ def execute(session: ServerSession, *conditions: bytes) -> Reply:
     session.end_transaction()
     if changed or (conditions and not _conditions_hold(session, (b"EXEC", *conditions))):
         return NULL_ARRAY
+    # A long script is suspended, and the whole transaction with it.
     if any(entry.script_at for entry, _ in transaction.queued):
         suspension = session.server.suspension
         suspension.transaction_may_write = bool(transaction.flags_of_any & (Flag.WRITE | Flag.MAY_REPLICATE))
@@ -133,8 +138,13 @@ def execute(session: ServerSession, *conditions: bytes) -> Reply:
 
 
 def _run_queued(given: tuple[ServerSession, Transaction]) -> Reply:
+    """Run a transaction's commands and return their replies.
+
+    It takes one tuple, as `Suspension.run` needs.
+    """
     session, transaction = given
-    session.in_exec, session.time_us = True, None
+    session.in_exec = True
+    session.time_us = None
     try:
         return [_run_one(session, entry, argv) for entry, argv in transaction.queued]
     finally:
@@ -143,12 +153,13 @@ def _run_queued(given: tuple[ServerSession, Transaction]) -> Reply:
 
 
 def _run_one(session: ServerSession, entry: CommandEntry, argv: Arguments) -> Reply:
+    """Run one queued command, after checking the client's present permissions. An error becomes its reply."""
     server = session.server
     try:
         if session.restricted:
             server.acl.check_queued(session, entry.spec, argv)
         if server.gates.emulation is not None and session.is_application:
-            server.gates.emulation.check_options(entry.spec, argv)
+            server.gates.emulation.check_options(entry.spec, Attempt(session, argv))
     except CommandError as error:
         server.statistics.count_error(error)
         return error

@@ -14,6 +14,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from shoal.node.commands.counts import require_count
+from shoal.node.commands.origins import BLOCKING_IN_SCRIPT, in_scripts_since
 from shoal.node.commands.registry import command
 from shoal.node.commands.spec import Arg, Flag, Merged, RunsOn
 from shoal.node.commands.timeouts import parse_timeout_ms
@@ -31,6 +32,7 @@ from shoal.node.server.state.client_state import BlockReason
     flags=Flag.BLOCKING,
     group="generic",
     since="3.0.0",
+    forms=(BLOCKING_IN_SCRIPT,),
     complexity="O(1)",
     summary="Waits until enough replicas have this connection's writes, or until a timeout.",
     arguments=(Arg("numreplicas", "integer"), Arg("timeout", "integer")),
@@ -59,6 +61,7 @@ def wait(session: ServerSession, numreplicas: bytes, timeout: bytes) -> Reply:
     flags=Flag.BLOCKING,
     group="generic",
     since="7.2.0",
+    forms=(in_scripts_since("7.4.0", valkey="8.0.0"),),
     complexity="O(1)",
     summary="Waits until this connection's writes are fsynced to enough AOFs, or until a timeout.",
     arguments=(Arg("numlocal", "integer"), Arg("numreplicas", "integer"), Arg("timeout", "integer")),
@@ -88,14 +91,15 @@ def waitaof(session: ServerSession, numlocal: bytes, numreplicas: bytes, timeout
 def _end_of_writes(session: ServerSession) -> tuple[int, int]:
     """The replication offset after the client's last write, and the position of the AOF."""
     session.server.propagation.flush()  # compiled code leaves finished writes in the buffer
-    if session.is_link:  # its client has written on another
+    if session.is_link:  # the proxy's client may have written on another link
         session.write_offset = session.server.replication.history.offset
     return session.client.write_offset, session.server.aof.position
 
 
 def _wait_for_replicas(session: ServerSession, replicas: int, timeout_ms: int) -> Reply:
     """The number of replicas that have the client's last write, or None if it blocks for more."""
-    server, (offset, position) = session.server, _end_of_writes(session)
+    server = session.server
+    offset, position = _end_of_writes(session)
 
     def count() -> int:
         return 0 if server.aof.lacks(position) else server.replication.stream.count_acknowledged(offset)
@@ -108,7 +112,8 @@ def _wait_for_disks(session: ServerSession, here: int, replicas: int, timeout_ms
 
     The local AOF counts once all writes so far are durable, including those of other clients.
     """
-    server, (offset, position) = session.server, _end_of_writes(session)
+    server = session.server
+    offset, position = _end_of_writes(session)
 
     def count() -> tuple[int, int]:
         is_here = server.aof.is_whole and server.aof.synced >= position
@@ -130,7 +135,11 @@ def _wait(
     *,
     needs_local_aof: bool = False,
 ) -> Reply:
-    """`answer` returns the count if it is enough. Otherwise this blocks the client and returns None."""
+    """Return the reply of WAIT or WAITAOF, or block the client and return None.
+
+    `answer` returns the count if it is enough, and otherwise None. `count` returns it in any case, for a
+    timeout and for a transaction, which cannot wait.
+    """
     server = session.server
     reply = count() if session.in_exec else answer()
     if reply is not None:

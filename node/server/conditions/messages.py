@@ -183,7 +183,11 @@ def cannot_keep_copy(server: ServerParts) -> str:
 
 @in_cluster
 def no_term(server: ServerParts, cluster: ClusterMode) -> str:
-    """Report a primary or a candidate that has been trying for some time to win a term in durable mode."""
+    """Report a primary or a candidate that has been trying for some time to win a term in durable mode.
+
+    In that mode, a write waits for replicas. A *term* is a period in which one node leads the shard, as in
+    Raft. A node wins it with promises from a quorum of the shard, and confirms no write without one.
+    """
     durable = cluster.machine.durable_state
     if durable is None or not durable.obstacle:
         return ""
@@ -249,6 +253,12 @@ def crash_loop(server: ServerParts) -> str:
     """Report the peers that keep restarting. They cannot tell themselves, and look healthy while they run."""
     names = ", ".join(subjects.crash_looping_peers(server))
     return names and f"sees a crash loop of {names}"
+
+
+def open_election(server: ServerParts) -> str:
+    """Report the candidates that were silent when this node stopped. Their shards may wait for them."""
+    names = ", ".join(subjects.possible_winners(server))
+    return names and f"waits for {names}, which may have won an election"
 
 
 @in_cluster

@@ -33,6 +33,14 @@ def crash_looping_peers(server: ServerParts) -> list[str]:
     return server.cluster.machine.crash_looping_nodes if server.cluster is not None else []
 
 
+def possible_winners(server: ServerParts) -> list[str]:
+    """Return the replicas that may have replaced their primaries while this node was down."""
+    nodes = server.cluster.view.others() if server.cluster is not None else []
+    return [
+        node.id for node in nodes if node.may_have_won and node.is_replica and node.shard_primary.owns_slots
+    ]
+
+
 def stray_slots(server: ServerParts) -> int:
     return bits_of(find_stray_slots(server))
 

@@ -120,6 +120,10 @@ CONDITIONS = (
     Condition(
         "crash-loop", Stops.BACKGROUND, messages.crash_loop, "Read that node's log.",
         nodes=subjects.crash_looping_peers),
+    Condition(
+        "open-election", Stops.BACKGROUND, messages.open_election,
+        "Start that replica. If it is gone for good, give up its writes with shoal del-node --force.",
+        nodes=subjects.possible_winners),
     Condition("replica-empty", Stops.BACKGROUND, messages.replica_empty, _START_SHARD),
     Condition(
         "replica-too-old", Stops.BACKGROUND, messages.replica_too_old,

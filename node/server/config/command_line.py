@@ -122,6 +122,7 @@ def _handle_special_flag(arg: str) -> None:
 
 
 def _is_name_only(arg: str) -> bool:
+    """Whether an option such as `--port` lacks its value, which `"--port 7000"` has in the same argument."""
     try:
         return len(split_line(arg)) == 1
     except DirectiveError:

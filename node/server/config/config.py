@@ -132,6 +132,10 @@ class Config(
         self._apply(changed, before)
 
     def _apply(self, changed: list[str], before: dict[str, Any]) -> None:
+        """Run the hooks of the changed directives.
+
+        If one fails, the values in `before` are restored, and the hooks that have already run are run again.
+        """
         applied: list[Hook] = []
         for names, hook in self._hooks:
             culprit = next((name for name in changed if name in names), None)
@@ -148,6 +152,7 @@ class Config(
 
 
 def _declared() -> dict[str, Directive[Any]]:
+    """Collect the directives that the base classes of `Config` declare, by name and alias."""
     directives: dict[str, Directive[Any]] = {}
     for group in reversed(Config.__mro__):
         for directive in vars(group).values():

@@ -86,7 +86,8 @@ class ConfigReader:
         args = split_line(line)
         if not args:
             return
-        name, values = args[0].lower(), args[1:]
+        name = args[0].lower()
+        values = args[1:]
         directive = DIRECTIVES.get(name)
         if directive is not None:
             if directive.is_variadic and len(values) == 1 and values[0]:
@@ -115,6 +116,7 @@ class ConfigReader:
             raise DirectiveError(BAD_DIRECTIVE)
 
     def _load_module(self, path: str, arguments: list[str]) -> None:
+        """Apply the options of a `loadmodule` line as directives, and note those that have no effect."""
         for name, value in module_options(path, arguments):
             if value is None:
                 self.config.skipped_settings.append(name)
@@ -129,6 +131,7 @@ class ConfigReader:
             raise DirectiveError(str(error)) from None
 
     def _include(self, pattern: str) -> None:
+        """Read the files of an `include` line in its place."""
         if self.depth == MAX_INCLUDE_DEPTH:
             raise DirectiveError("Files include each other without end")
         try:
@@ -180,7 +183,10 @@ def check_plain_ports(config: Config) -> None:
 
 
 def check_self_managing(config: Config) -> None:
-    """The secret is required, because such nodes trust whatever a name leads to."""
+    """Raise DirectiveError if `cluster-seeds` or `cluster-layout` conflicts with other directives.
+
+    They need `cluster-secret`, because such nodes trust whatever a name leads to.
+    """
     for name in ("cluster-seeds", "cluster-layout"):
         if config.shown(name) and not config.cluster_enabled:
             raise DirectiveError(f"{name} needs cluster-enabled yes")

@@ -84,6 +84,7 @@ def _up_to_date(lines: Sequence[str], config: Config) -> set[str]:
 
 
 def _lines_to_write(config: Config) -> dict[str, list[str]]:
+    """For each directive, the arguments of the lines that would set its present value."""
     directives = {directive.name: directive for directive in DIRECTIVES.values()}
     return {name: directive.file_lines(config.value(directive)) for name, directive in directives.items()}
 
@@ -99,6 +100,7 @@ def _directive_of(line: str) -> str | None:
 
 
 def _first_word(line: str) -> str | None:
+    """The first word of a line in lower case, or None for a blank line, a comment or unbalanced quotes."""
     stripped = line.strip(" \t\r\n")
     if not stripped or stripped.startswith("#"):
         return None

@@ -94,7 +94,8 @@ class OutputBufferLimits(Directive[BufferLimits]):
             client_class = _CLIENT_CLASSES.get(args[start].lower())
             if client_class is None:
                 raise DirectiveError("Invalid client class specified in buffer limit configuration.")
-            hard, soft = memory_size(args[start + 1]), memory_size(args[start + 2])
+            hard = memory_size(args[start + 1])
+            soft = memory_size(args[start + 2])
             seconds = _integer(args[start + 3])
             if hard is None or soft is None or seconds is None or seconds < 0:
                 raise DirectiveError(

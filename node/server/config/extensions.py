@@ -30,6 +30,7 @@ def subscribe(cls: S) -> S:
 
 
 def add_subscribers(keyspace: Keyspace) -> None:
+    """Give a new keyspace the indexes and observers that plug-ins have declared."""
     for cls in SUBSCRIBERS:
         if issubclass(cls, KeyIndex):
             keyspace.add_index(cls)

@@ -36,7 +36,8 @@ def module_options(path: str, arguments: Sequence[str]) -> Iterator[tuple[str, s
         raise DirectiveError("Modules are compiled for Redis and cannot be loaded")
     effective = (name for name, each in DIRECTIVES.items() if not each.caveat.startswith(NO_EFFECT))
     names = {_letters(name): name for name in effective if name.startswith(REDIS_8_PREFIXES)} | _OLD_NAMES
-    rest, unknown = iter(arguments), []
+    rest = iter(arguments)
+    unknown = []
     for option in rest:  # RETENTION_POLICY is ts-retention-policy
         name = names.get(_PREFIXES[module] + _letters(option)) or names.get(_letters(option))
         if name is None:

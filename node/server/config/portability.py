@@ -48,15 +48,12 @@ def data_hint(keyspace: Keyspace, *, as_rdb: bool = True) -> str | None:
     if not has_expiring_fields(keyspace):
         return None
     if not as_rdb:
-        servers, advice = "Redis before 7.4 and Valkey before 9.0", ""
+        servers = "Redis before 7.4 and Valkey before 9.0"
+        advice = ""
     elif keyspace.saves_for_valkey:
-        servers, advice = (
-            "Valkey before 9.0 and any Redis",
-            " For Redis 7.4 and later, set rdb-field-expiry-format to redis.",
-        )
+        servers = "Valkey before 9.0 and any Redis"
+        advice = " For Redis 7.4 and later, set rdb-field-expiry-format to redis."
     else:
-        servers, advice = (
-            "Redis before 7.4 and any Valkey",
-            " For Valkey 9, set rdb-field-expiry-format to valkey.",
-        )
+        servers = "Redis before 7.4 and any Valkey"
+        advice = " For Valkey 9, set rdb-field-expiry-format to valkey."
     return f"The file will have hash fields with a TTL: {servers} cannot load it.{advice}"

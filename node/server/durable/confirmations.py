@@ -47,6 +47,7 @@ class Confirmations(Tally):
 
     @property
     def is_waiting(self) -> bool:
+        """Whether any write or marker is still unconfirmed."""
         return bool(self._unconfirmed)
 
     @property
@@ -240,9 +241,10 @@ class Confirmations(Tally):
             self._send(marker.term, marker.shard, (current, wanted))
 
     def _has_wanted_members(self, state: TermState, marker: Marker) -> bool:
-        """A quick test for the usual case, in which `_wanted_members` has no node to add or remove.
+        """Whether the members are already as wanted. This quick test spares most calls of `_wanted_members`.
 
-        The members are exactly the shard's nodes, none is stalled or detached, and none is surplus.
+        It holds if the members are exactly the shard's nodes, none is stalled or detached, and none is
+        surplus.
         """
         ids, copies = marker.members[0]
         if len(marker.members) > 1 or ids != state.nodes or state.detached or self._stalled:

@@ -248,6 +248,7 @@ class DurableMode:
         return waited_ms > BACKPRESSURE_MS and now_ms - self._last_confirmed_ms > BACKPRESSURE_MS
 
     def _set_gates(self, problem: str, *, lacks_replicas: bool, cannot_confirm: bool) -> None:
+        """Store durable mode's gates, and have the cluster's outage state follow them."""
         gates = self._context.gates
         gates.durability_problem = problem
         gates.lacks_durable_replicas = lacks_replicas

@@ -45,6 +45,7 @@ class Tally:
         self._stream.marker = Tally._next_marker(self, last.term, last.shard, last.members)
 
     def _next_marker(self, term: Term, shard: str, members: tuple[Members, ...]) -> Marker:
+        """Create the marker with the next sequence number, and record that it awaits confirmation."""
         self.sequence += 1
         marker = tuple.__new__(Marker, (self.sequence, term, shard, members))  # no Python call
         self._marker = marker

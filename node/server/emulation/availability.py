@@ -24,12 +24,19 @@ class Availability(NamedTuple):
 
     redis: Series | None
     valkey: Series | None
+    removed_in: Series | None = None
+    """The first version of Redis that no longer has it."""
 
     def includes(self, release: Release) -> bool:
+        """Whether a release has the feature: it is no older than the first version, and not removed."""
+        if self.removed_in is not None and release.series >= self.removed_in:
+            return False
         first = self.valkey if release.is_valkey else self.redis
         return first is not None and first <= release.series
 
     def __str__(self) -> str:
+        if self.removed_in is not None:
+            return f"a Redis before {self.removed_in[0]}.{self.removed_in[1]}"
         firsts = (("Redis", self.redis), ("Valkey", self.valkey))
         return " or ".join(f"{product} {first[0]}.{first[1]}" for product, first in firsts if first)
 
@@ -45,6 +52,8 @@ def availability(since: str | None, origin: Origin) -> Availability:
     if origin.only_in == "valkey":
         return Availability(None, series_of(origin.valkey or since or ""))
     redis = series_of(origin.redis or since or "0.0")
+    if origin.removed_in:
+        return Availability(redis, None, series_of(origin.removed_in))
     if origin.valkey:
         return Availability(redis, series_of(origin.valkey))
     return Availability(redis, _FORK if redis <= _FORK else None)
@@ -84,14 +93,18 @@ def as_in(release: Release, spec: CommandSpec) -> CommandSpec | None:
 
 
 def _arguments_in(release: Release, arguments: Sequence[Arg]) -> tuple[Arg, ...]:
-    return tuple(
-        replace(each, origin=DEFAULT_ORIGIN, arguments=_arguments_in(release, each.arguments))
-        for each in arguments
-        if availability(each.since, each.origin).includes(release)
-    )
+    """Return the arguments that the release has. A block or a choice goes with its last member."""
+    kept = []
+    for argument in arguments:
+        members = _arguments_in(release, argument.arguments)
+        is_emptied = bool(argument.arguments) and not members
+        if availability(argument.since, argument.origin).includes(release) and not is_emptied:
+            kept.append(replace(argument, origin=DEFAULT_ORIGIN, arguments=members))
+    return tuple(kept)
 
 
 def _is_one_word(argument: Arg) -> bool:
+    """Whether an argument always takes exactly one word."""
     return not (argument.optional or argument.multiple or argument.token or argument.arguments)
 
 
@@ -102,9 +115,13 @@ def varies(spec: CommandSpec) -> bool:
     )
 
 
-def lacks_argument(release: Release, spec: CommandSpec) -> bool:
-    """Whether the release lacks any of a command's arguments."""
-    return not all(each.includes(release) for each in _of_arguments(spec))
+def lacking_keywords(release: Release, spec: CommandSpec) -> frozenset[bytes]:
+    """Return the keywords of the arguments that the release lacks. Each such argument starts with one."""
+    keywords = set()
+    for argument in _walk(spec.arguments if spec.plug_in is None else ()):
+        if not availability(argument.since, argument.origin).includes(release):
+            keywords |= {part.token.encode() for part in _walk([argument]) if part.token}
+    return frozenset(keywords)
 
 
 @cache
@@ -113,8 +130,13 @@ def _is_in_all_releases(available: Availability) -> bool:
 
 
 def _of_arguments(spec: CommandSpec) -> Iterator[Availability]:
-    waiting = list(spec.arguments) if spec.plug_in is None else []
-    while waiting:
-        argument = waiting.pop()
-        waiting += argument.arguments
+    """Yield the availability of each argument at any depth. Those of a plug-in are not restricted."""
+    for argument in _walk(spec.arguments if spec.plug_in is None else ()):
         yield availability(argument.since, argument.origin)
+
+
+def _walk(arguments: Sequence[Arg]) -> Iterator[Arg]:
+    """Yield each argument and all that are nested in it."""
+    for argument in arguments:
+        yield argument
+        yield from _walk(argument.arguments)

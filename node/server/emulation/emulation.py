@@ -12,7 +12,7 @@ from functools import cache, cached_property
 from typing import NamedTuple
 
 from shoal.node.commands.origins import Origin
-from shoal.node.commands.registry import COMMANDS
+from shoal.node.commands.registry import with_opt_in_commands
 from shoal.node.commands.spec import CommandSpec
 from shoal.node.resp.replies import CommandError, Encodable, Reply, quoted
 from shoal.node.resp.writer import encode
@@ -23,24 +23,35 @@ from shoal.node.server.emulation.availability import (
     availability,
     availability_of,
     has_module,
-    lacks_argument,
+    lacking_keywords,
 )
+from shoal.node.server.emulation.clients import Client, ClientDescriptions
 from shoal.node.server.emulation.matching import used_arguments
 from shoal.support.releases import Release
 
 _HANDSHAKE = frozenset({"CLIENT SETINFO", "CLIENT CAPA"})
 """Client libraries try these on each connection and expect a refusal, so reports omit them."""
+_MAX_KEYWORD_LENGTH = 32
+
+
+class Attempt(NamedTuple):
+    """A command that a client has sent, or that its script has called."""
+
+    client: Client
+    argv: Sequence[bytes]
+    is_in_script: bool = False
 
 
 class Refusal(NamedTuple):
     """Something that a client has asked for, and that the emulated server lacks."""
 
     feature: str
-    """Such as `HEXPIRE` or `EXPIRE NX`. It has none of the client's data."""
+    """Such as `HEXPIRE` or `EXPIRE NX in a script`. It has none of the client's data."""
     needs: Availability
     argv: Sequence[bytes]
     """What the client has sent. For a command of a script, that is the call of the script."""
-    is_in_script: bool
+    client: Sequence[bytes]
+    """Some fields of CLIENT LIST."""
 
 
 class _Missing(NamedTuple):
@@ -56,7 +67,7 @@ class _Profile(NamedTuple):
 
     max_args: int | None
     """None if it lacks the command."""
-    lacks_argument: bool
+    lacking_keywords: frozenset[bytes]
 
 
 class Emulation:
@@ -68,6 +79,8 @@ class Emulation:
         """Set by the owner of an embedded node, for the summary of a test run."""
         self.script_call: Sequence[bytes] = ()
         """The command that has started the latest script."""
+        self._declared = with_opt_in_commands()
+        self._clients = ClientDescriptions()
         self._log = log
         self._logged: set[str] = set()
         self._profiles: dict[str, _Profile] = {}
@@ -78,7 +91,7 @@ class Emulation:
     @cached_property
     def commands(self) -> Mapping[bytes, CommandSpec]:
         """The declarations as the release would describe them."""
-        return {name: kept for name, spec in COMMANDS.items() if (kept := as_in(self.release, spec))}
+        return {name: kept for name, spec in self._declared.items() if (kept := as_in(self.release, spec))}
 
     def fixed_reply(self, describe: Callable[[Mapping[bytes, CommandSpec]], Reply]) -> Encodable:
         """Return a description of `commands`. It is encoded only once, because new clients ask for it."""
@@ -91,67 +104,88 @@ class Emulation:
         return has_module(self.release, name)
 
     def has(self, spec: CommandSpec) -> bool:
+        """Whether the emulated release has this command."""
         return self._profile(spec).max_args is not None
 
-    def check_name(self, spec: CommandSpec, argv: Sequence[bytes], *, in_script: bool = False) -> None:
+    def check_name(self, spec: CommandSpec, attempt: Attempt) -> None:
         """Raise CommandError if the release would not find the command, or reject its arity."""
         container, _, subcommand = spec.name.partition("|")
-        is_known = not subcommand or self.has(COMMANDS[container.lower().encode()])
+        is_known = not subcommand or self.has(self._declared[container.lower().encode()])
         max_args = self._profile(spec).max_args
         if is_known and subcommand and not self._looks_up_subcommands:
             return
         if max_args is None:
-            self._report(spec, "", availability_of(spec), argv, in_script)
-            if in_script:
+            self._report(spec, "", availability_of(spec), attempt)
+            if attempt.is_in_script:
                 raise CommandError(errors.unknown_in_script(self.release))
             unknown = errors.unknown_subcommand if subcommand and is_known else errors.unknown_command
-            raise CommandError(unknown(self.release, argv))
-        if max_args < len(argv) <= spec.max_args:
-            if missing := self._find_missing(spec, argv):
-                self._report(spec, missing.description, missing.needs, argv, in_script)
-            raise CommandError(errors.wrong_arity(self.release, spec, in_script))
+            raise CommandError(unknown(self.release, attempt.argv))
+        if max_args < len(attempt.argv) <= spec.max_args:
+            if missing := self._find_missing(spec, attempt):
+                self._report(spec, missing.description, missing.needs, attempt)
+            raise CommandError(errors.wrong_arity(self.release, spec, attempt.is_in_script))
 
-    def check_options(self, spec: CommandSpec, argv: Sequence[bytes], *, in_script: bool = False) -> None:
+    def check_options(self, spec: CommandSpec, attempt: Attempt) -> None:
         """Raise CommandError if the release's handler would reject a command that has passed `check_name`."""
         if not self.has(spec):
-            self._report(spec, "", availability_of(spec), argv, in_script)
-            raise CommandError(errors.unknown_subcommand(self.release, argv))
-        if missing := self._find_missing(spec, argv):
-            self._report(spec, missing.description, missing.needs, argv, in_script)
+            self._report(spec, "", availability_of(spec), attempt)
+            raise CommandError(errors.unknown_subcommand(self.release, attempt.argv))
+        if missing := self._find_missing(spec, attempt):
+            self._report(spec, missing.description, missing.needs, attempt)
             raise CommandError(missing.error)
         if spec.group == "scripting" and spec.keys:
-            self.script_call = argv
+            self.script_call = attempt.argv
 
-    def lookup_error(self, argv: Sequence[bytes], *, is_known: bool) -> CommandError | None:
+    def lookup_error(self, attempt: Attempt, *, is_known: bool) -> CommandError | None:
         """Return the release's error for a command that Shoal itself rejects, if the release lacks it.
 
         Libraries probe for a command by sending it without arguments, and tell the two errors apart.
         """
-        spec = COMMANDS.get(argv[0].lower())
-        if not is_known or (spec is not None and not self.has(spec)):
+        argv = attempt.argv
+        if not is_known:
             return CommandError(errors.unknown_command(self.release, argv))
+        spec = self._declared.get(argv[0].lower())
         if spec is None:  # it has been renamed
             return None
-        child = spec.subcommands.get(argv[1].lower()) if len(argv) > 1 else None
-        if child is not None and not self.has(child):
-            return CommandError(errors.unknown_subcommand(self.release, argv))
+        self.report_if_lacking(argv, attempt)
+        if not self.has(spec):
+            return CommandError(errors.unknown_command(self.release, argv))
+        if spec.subcommands and len(argv) > 1:
+            child = spec.subcommands.get(argv[1].lower())
+            if child is None or not self.has(child):
+                return CommandError(errors.unknown_subcommand(self.release, argv))
         return None
 
+    def report_if_lacking(self, words: Sequence[bytes], attempt: Attempt) -> None:
+        """Report a refusal of `attempt` if `words` start with a command that only other releases have."""
+        spec = self._declared.get(words[0].lower())
+        if spec is not None and len(words) > 1:
+            spec = spec.subcommands.get(words[1].lower(), spec)
+        if spec is not None and not self.has(spec):
+            self._report(spec, "", availability_of(spec), attempt)
+
     def _profile(self, spec: CommandSpec) -> _Profile:
+        """Return what the release has of a command. It is computed once for each."""
         if spec.name not in self._profiles:
             kept = as_in(self.release, spec)
             max_args = None if kept is None else kept.max_args
-            self._profiles[spec.name] = _Profile(max_args, lacks_argument(self.release, spec))
+            self._profiles[spec.name] = _Profile(max_args, lacking_keywords(self.release, spec))
         return self._profiles[spec.name]
 
-    def _find_missing(self, spec: CommandSpec, argv: Sequence[bytes]) -> _Missing | None:
-        if self._profile(spec).lacks_argument:
+    def _find_missing(self, spec: CommandSpec, attempt: Attempt) -> _Missing | None:
+        """Return the first option or form that the command uses and the release lacks, or None."""
+        argv = attempt.argv
+        keywords = self._profile(spec).lacking_keywords
+        words = (word.upper() for word in argv if len(word) <= _MAX_KEYWORD_LENGTH)
+        if keywords and not keywords.isdisjoint(words):  # matching is slow, so most commands skip it
             for argument, word in used_arguments(spec, argv):
                 needs = availability(argument.since, argument.origin)
                 if not needs.includes(self.release):
                     description = word.upper().decode()  # only a keyword starts a newer argument
                     return _Missing(description, needs, _error(argument.origin, argv, word))
         for form in spec.forms:
+            if form.is_only_in_scripts and not attempt.is_in_script:
+                continue
             needs = availability(None, form.origin)
             if not needs.includes(self.release):
                 found = form.find(argv[2 if "|" in spec.name else 1 :])
@@ -159,19 +193,28 @@ class Emulation:
                     return _Missing(form.description, needs, _error(form.origin, argv, found))
         return None
 
-    def _report(
-        self, spec: CommandSpec, option: str, needs: Availability, argv: Sequence[bytes], in_script: bool
-    ) -> None:
+    def _report(self, spec: CommandSpec, option: str, needs: Availability, attempt: Attempt) -> None:
+        """Report a refused command or option: to the log the first time, and to `on_refusal` each time.
+
+        The commands in `_HANDSHAKE` are not reported.
+        """
         feature = f"{spec.name.replace('|', ' ')} {option}".rstrip()
+        if feature == "CLIENT SETINFO" and self.on_refusal is not None:
+            self._clients.note_refused_setinfo(attempt.client, attempt.argv)
         if feature in _HANDSHAKE:
             return
+        if attempt.is_in_script:
+            feature += " in a script"
         if feature not in self._logged:
             self._logged.add(feature)
             self._log(f"Refused {feature} as {self.release} would. It needs {needs}.")
         if self.on_refusal is not None:
-            self.on_refusal(Refusal(feature, needs, self.script_call if in_script else argv, in_script))
+            argv = self.script_call if attempt.is_in_script else attempt.argv
+            self.on_refusal(Refusal(feature, needs, argv, self._clients.describe(attempt.client)))
 
 
 def _error(origin: Origin, argv: Sequence[bytes], word: bytes) -> bytes:
+    """Return the declared error for a missing feature, with the client's words in its placeholders."""
     text = origin.error.encode().replace(b"{subcommand}", quoted(b"".join(argv[1:2])))
+    text = text.replace(b"{command}", quoted(argv[0]))
     return text.replace(b"{word}", quoted(word))

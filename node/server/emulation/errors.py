@@ -16,6 +16,7 @@ def _is_redis_6(release: Release) -> bool:
 
 
 def unknown_command(release: Release, argv: Sequence[bytes]) -> bytes:
+    """Return the release's error for an unknown command, which quotes the start of its arguments."""
     name_format, argument_format = (b"`%b`", b"`%b`, ") if _is_redis_6(release) else (b"'%b'", b"'%b' ")
     shown = b""
     for argument in argv[1:]:

@@ -23,6 +23,8 @@ def used_arguments(spec: CommandSpec, argv: Sequence[bytes]) -> list[tuple[Arg, 
 
 
 class _Matcher:
+    """Consumes a command's words along its declared arguments, and collects the used ones in `found`."""
+
     def __init__(self, spec: CommandSpec, argv: Sequence[bytes]) -> None:
         self._spec = spec
         self._argv = argv
@@ -35,6 +37,7 @@ class _Matcher:
         return self._argv[self._position] if self._position < len(self._argv) else None
 
     def take_sequence(self, arguments: Sequence[Arg]) -> None:
+        """Take arguments in their declared order. Adjacent ones with keywords may come in any order."""
         for are_options, run in groupby(arguments, _has_keyword):
             if are_options:
                 self._take_options(list(run))
@@ -53,6 +56,7 @@ class _Matcher:
                 options.remove(option)
 
     def _take(self, argument: Arg) -> None:
+        """Record an argument as used if a word is left, and consume its keyword and its values."""
         word = self._word
         if word is None:
             return
@@ -66,6 +70,7 @@ class _Matcher:
             self._take_value(argument)
 
     def _take_value(self, argument: Arg) -> None:
+        """Consume one value of an argument: a block's members, one of its choices, or a single word."""
         if argument.type == "block":
             self.take_sequence(argument.arguments)
         elif argument.type == "oneof":

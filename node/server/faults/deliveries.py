@@ -12,6 +12,9 @@ from shoal.node.resp.parser import Arguments
 from shoal.node.resp.replies import CommandError, Reply
 from shoal.node.resp.writer import encode
 from shoal.node.server.faults.state import Command
+from shoal.node.server.state.command_entry import CommandEntry
+from shoal.node.server.state.session import Session
+from shoal.node.server.state.transaction import keys_of
 from shoal.node.server.writes.pop_log import POPS as LIST_POPS
 
 POP = "pop"
@@ -24,12 +27,13 @@ _REMOVALS = frozenset({"XACK", "XACKDEL", "XDEL", "LREM", "SREM", "ZREM", "HDEL"
 _INSERTIONS = frozenset({"LPUSH", "RPUSH", "SADD", "ZADD", "HSET", "XADD"})
 _NOTHING = re.compile(rb"[$*]-1\r|[*:]0\r|\*3\r\n\$\d+\r\n\d+-\d+\r\n\*0\r")
 """How a reply without a message starts in RESP2: a null, an empty array, 0, or the cursor of XAUTOCLAIM."""
+_STRING = re.compile(rb"^\$\d", re.MULTILINE)
 
 
 def delivery_of(command: Command, called: Sequence[str], reply: Reply, *, returns_pops: bool) -> str:
     """Return POP, CLAIM or ACKNOWLEDGMENT for a command that has finished, or else an empty string.
 
-    `called` has the names of the commands that it has run as a script. `returns_pops` is the directive
+    `called` has the names of the writes that it has run as a script. `returns_pops` is the directive
     `at-least-once-pops`, which applies to a list's pop outside transactions.
     """
     if called:
@@ -45,10 +49,18 @@ def delivery_of(command: Command, called: Sequence[str], reply: Reply, *, return
 
 def presumed_delivery(command: Command) -> str:
     """Judge a command that a proxy forwards, and whose reply it does not parse. It proves no loss."""
-    return CLAIM if command.runs_any(*_CLAIMS) else ""
+    return CLAIM if command.session.is_on_plain_port and command.runs_any(*_CLAIMS) else ""
+
+
+def may_change_data(session: Session, entry: CommandEntry, argv: Arguments) -> bool:
+    """Whether a script's next command is a write, and has a key to work on if it removes something."""
+    if entry.spec.name in _POPS or entry.spec.name in _REMOVALS:
+        return any(session.db.stored(key) is not None for key in keys_of(None, entry, argv))
+    return entry.is_write
 
 
 def _of_command(name: str, argv: Arguments, reply: Reply) -> str:
+    """Return the delivery of one command, or an empty string if its reply shows no message."""
     if not (name in _POPS or name in _CLAIMS or name in _REMOVALS) or not _has_data(reply):
         return ""
     if name == "XREADGROUP":
@@ -61,7 +73,13 @@ def _of_command(name: str, argv: Arguments, reply: Reply) -> str:
 
 
 def _of_script(called: Sequence[str], reply: Reply) -> str:
-    """A script claims a message if it moves one to another key, and returns something."""
+    """Judge a script by its writes.
+
+    It claims a message if it moves one to another key, and returns something. It pops one if its only writes
+    are pops, and it returns a string: a number may only count what it has trimmed.
+    """
+    if _POPS.issuperset(called):
+        return POP if _has_data(reply) and _STRING.search(encode(reply, 2)) else ""
     has_removed = False
     has_moved = False
     for name in called:
@@ -73,4 +91,5 @@ def _of_script(called: Sequence[str], reply: Reply) -> str:
 
 
 def _has_data(reply: Reply) -> bool:
+    """Whether a reply is neither an error nor one of the empty replies in `_NOTHING`."""
     return not isinstance(reply, CommandError) and not _NOTHING.match(encode(reply, 2))

@@ -13,7 +13,7 @@ from shoal.node.commands.spec import Flag
 from shoal.node.dataset.algorithms.glob import glob_match
 from shoal.node.resp.parser import Arguments
 from shoal.node.resp.replies import NO_REPLY, Reply
-from shoal.node.server.faults.deliveries import delivery_of
+from shoal.node.server.faults.deliveries import delivery_of, may_change_data, presumed_delivery
 from shoal.node.server.faults.kinds import KINDS, hold_for_earlier_replies, hold_if_delayed
 from shoal.node.server.faults.recording import describe, describe_context
 from shoal.node.server.faults.state import Client, Command, Fault, FaultState, client_name
@@ -92,7 +92,12 @@ class Faults:
     # --- faults ------------------------------------------------------------------------------------
 
     def intercept(self, session: Session, entry: CommandEntry, argv: Arguments, flags: int) -> bool:
-        """Returns whether the command must not run now. Raises the error that a fault gives it."""
+        """Record a command, and inject the first fault that fires for it.
+
+        Returns whether the command must not run now, or raises the error that a fault gives it. A command
+        that has waited comes again with the same `argv`, and counts once. A fault that depends on the reply
+        is left to `answered`.
+        """
         self._run_pending_work()
         state = self._state
         client = state.client_of(session)
@@ -106,6 +111,8 @@ class Faults:
         if not self._is_doomed(command):
             exposed_to = [name for name, kind in KINDS.items() if kind.is_exposed(state, command)]
             matching = [fault for fault in self._faults if _matches(fault, command, exposed_to)]
+        at_reply = [fault for fault in matching if fault.delivery not in ("", presumed_delivery(command))]
+        matching = [fault for fault in matching if fault not in at_reply]
         lasting = self._lasting_fault(command, exposed_to)
         if (matching or lasting) and hold_for_earlier_replies(session, argv):
             return True
@@ -116,6 +123,7 @@ class Faults:
         if self._record is not None:
             if command.writes and not session.is_on_plain_port:
                 client.unanswered = command
+            client.faults_at_reply = () if fault else at_reply
             client.called.clear()
             context = describe_context(state, command)
             self._note(
@@ -132,6 +140,7 @@ class Faults:
         return demotion if demotion is not None and demotion.kind in exposed_to else None
 
     def _fires(self, fault: Fault) -> bool:
+        """Count a match of the fault. Return whether it is past the first `skip`, and within `count`."""
         number = self._count_match(fault.path) - fault.skip
         return number > 0 and (fault.count is None or number <= fault.count)
 
@@ -149,6 +158,7 @@ class Faults:
     # --- recording ---------------------------------------------------------------------------------
 
     def refused(self, session: Session, entry: CommandEntry | None, argv: Arguments, error: bytes) -> None:
+        """Record a command that was refused before `intercept` saw it, unless it was only redirected."""
         client = self._state.client_of(session)
         if client is not None and argv is not client.last and not error.startswith(_REDIRECTS):
             self._note(session, entry or UNKNOWN, argv)
@@ -156,14 +166,19 @@ class Faults:
     def called_by_script(
         self, caller: Session, session: Session, entry: CommandEntry, argv: Arguments
     ) -> None:
+        """Record a command that the script of `caller` runs, and note its name if it may change data."""
         if self._record is not None and (client := self._state.client_of(caller)) is not None:
-            client.called.append(entry.spec.name)
+            if may_change_data(session, entry, argv):
+                client.called.append(entry.spec.name)
             self._record(
                 {**describe(session, entry, argv), "client": client_name(caller), "is_in_script": True}
             )
 
     def answered(self, session: Session, reply: Reply) -> None:
-        """Amend the record of the client's command if that has taken or acknowledged a message."""
+        """Amend the record of the client's command if that has taken or acknowledged a message.
+
+        A fault that waits for such a command fires now, before the reply is sent.
+        """
         client = self._state.clients.get(session.id)
         if client is None or client.unanswered is None or reply is NO_REPLY:
             return
@@ -171,15 +186,23 @@ class Faults:
         client.unanswered = None
         returns_pops = self._server.config.at_least_once_pops
         delivery = delivery_of(command, client.called, reply, returns_pops=returns_pops)
-        if delivery and self._record is not None:
-            self._record({"amends": client_name(session), "delivery": delivery})
+        if not delivery or self._record is None:
+            return
+        amendment = {"amends": client_name(session), "delivery": delivery}
+        matching = [each for each in client.faults_at_reply if each.delivery == delivery]
+        if fault := next(filter(self._fires, matching), None):
+            amendment["fault"] = fault.path
+            KINDS[fault.kind].inject(self._state, fault, command)
+        self._record(amendment)
 
     def _note(self, session: Session, entry: CommandEntry, argv: Arguments, **fields: object) -> None:
+        """Record a command with these further fields, unless it is one that libraries send by themselves."""
         if self._record is not None and argv[0].upper() not in _SET_UP:
             self._record({**describe(session, entry, argv), "client": client_name(session), **fields})
 
 
 def _command(session: Session, client: Client, entry: CommandEntry, argv: Arguments, flags: int) -> Command:
+    """Describe an intercepted command: whether MULTI queues it, what EXEC runs, and whether it may write."""
     transaction = session.transaction
     is_queued = transaction is not None and entry.spec.name not in RUN_INSIDE_MULTI
     queued = transaction.queued if transaction is not None and entry.spec.name == "EXEC" else []
@@ -188,8 +211,13 @@ def _command(session: Session, client: Client, entry: CommandEntry, argv: Argume
 
 
 def _matches(fault: Fault, command: Command, exposed_to: list[str]) -> bool:
+    """Whether a fault applies to a command, which is exposed to the kinds in `exposed_to`.
+
+    A fault selects either by exposure and words, or by name and key. In a transaction, most kinds hit the
+    EXEC if they select any of its commands.
+    """
     if fault.exposed_to is not None:
-        return fault.exposed_to in exposed_to
+        return fault.exposed_to in exposed_to and _has_words(command, fault.words)
     kind = KINDS[fault.kind]
     if not (kind.hits_any_command or fault.kind in exposed_to):
         return False
@@ -197,6 +225,13 @@ def _matches(fault: Fault, command: Command, exposed_to: list[str]) -> bool:
         return _selects(fault, command.entry, command.argv)
     parts = [(command.entry, command.argv), *command.queued]
     return not command.is_queued and any(_selects(fault, *part) for part in parts)
+
+
+def _has_words(command: Command, words: Sequence[str]) -> bool:
+    """Whether each word is the upper-case name or an argument of the command, or of one in its EXEC."""
+    parts = [command.argv, *(argv for _, argv in command.queued)]
+    present = {word for argv in parts for word in (argv[0].upper(), *argv[1:])}
+    return all(word.encode("utf-8", "surrogateescape") in present for word in words)
 
 
 def _selects(fault: Fault, entry: CommandEntry, argv: Arguments) -> bool:

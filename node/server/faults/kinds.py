@@ -26,6 +26,8 @@ _OUTAGE_RETRIES = 25
 
 @dataclass(frozen=True)
 class Kind:
+    """A kind of fault: how it is injected, and which commands it can hit."""
+
     inject: Callable[[FaultState, Fault, Command], bool]
     """Returns whether the command must not run now. It may raise the command's error."""
     is_exposed: Callable[[FaultState, Command], bool] = lambda state, command: False
@@ -44,6 +46,7 @@ def _refuse(state: FaultState, fault: Fault, command: Command) -> bool:
 
 
 def _delay(state: FaultState, fault: Fault, command: Command) -> bool:
+    """Hold the command for the fault's `delay_ms`. Returns whether it is blocked."""
     until_ms = command.session.steady_ms + fault.delay_ms + 1  # that clock is rounded down
     command.client.delay = (fault, until_ms)
     return hold_if_delayed(state.server, command.session, command.client, command.argv)
@@ -63,6 +66,11 @@ def _uses_data(state: FaultState, command: Command) -> bool:
 
 
 def _close(state: FaultState, fault: Fault, command: Command) -> bool:
+    """Close the connection instead of running the command.
+
+    For a command in `outage_for` without a volatile key, this begins an outage, in which its retries are
+    closed too.
+    """
     if state.outage is not None and state.outage.fault == fault:
         state.outage.retries_left -= 1
     elif command.name in fault.outage_for and not _has_volatile_key(state, command):
@@ -153,16 +161,19 @@ def _flush_scripts(state: FaultState, fault: Fault, command: Command) -> bool:
 
 
 def _volatile_keys(command: Command) -> list[bytes]:
+    """Return the command's distinct keys that have an expiry."""
     database = command.session.db
     return [key for key in dict.fromkeys(command.keys) if database.expiry(key) is not None]
 
 
 def _has_volatile_key(state: FaultState, command: Command) -> bool:
+    """Whether the command runs now on a key with an expiry, which this node holds and may expire."""
     has_the_keys = state.server.keyspace.deletes_expired and not command.session.is_on_plain_port
     return has_the_keys and not command.is_queued and bool(_volatile_keys(command))
 
 
 def _expire_keys(state: FaultState, fault: Fault, command: Command) -> bool:
+    """Expire the command's volatile keys, and let it run."""
     database = command.session.db
     for key in _volatile_keys(command):
         database.set_expiry(key, database.keyspace.now_ms - 1)
@@ -175,6 +186,7 @@ def _expire_keys(state: FaultState, fault: Fault, command: Command) -> bool:
 
 
 def _subscribers(state: FaultState, command: Command) -> list[Session]:
+    """Return the application's other connections to this node that have subscriptions."""
     sessions = state.application_sessions()
     return [each for each in sessions if each.subscriptions is not None and each is not command.session]
 
@@ -234,6 +246,10 @@ def _lose_write(state: FaultState, fault: Fault, command: Command) -> bool:
 def _put_back(
     server: Server, database: Database, key: bytes, payload: bytes | None, expiry_ms: int | None
 ) -> None:
+    """Undo a lost write: restore a key from its DUMP payload, or delete it if it did not exist.
+
+    The change is propagated. A node that is no longer a primary does nothing.
+    """
     if not server.gates.is_primary:
         return
     propagation = server.propagation

@@ -46,7 +46,7 @@ def describe_context(state: FaultState, command: Command) -> dict[str, Any]:
         "queued": [describe(command.session, *each) for each in command.queued],
         "volatile": _texts(key for key in keys if database.expiry(key) is not None),
         "persistent": _texts(key for key in keys if database.expiry(key) is None),
-        "delivery": presumed_delivery(command) if command.session.is_on_plain_port else "",
+        "delivery": presumed_delivery(command),
         "is_during_delay": any(client.delay for client in state.clients.values()),
     }
 

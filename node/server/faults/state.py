@@ -22,6 +22,10 @@ class Fault:
     key: str | None = None
     exposed_to: str | None = None
     """Replaces `command` and `key`: it selects all commands that are exposed to this kind of fault."""
+    words: Sequence[str] = ()
+    """Narrows `exposed_to` to the commands that have all these words, or whose transaction has."""
+    delivery: str = ""
+    """Narrows it to the commands whose reply shows this delivery. The fault then fires at the reply."""
     count: int | None = None
     skip: int = 0
     error: str = ""
@@ -51,8 +55,10 @@ class Client:
     """The fault that makes this connection lead to a replica."""
     unanswered: Command | None = None
     """The recorded command whose reply has yet to show what it has taken."""
+    faults_at_reply: Sequence[Fault] = ()
+    """The faults that match that command if its reply shows their `delivery`."""
     called: list[str] = field(default_factory=list)
-    """The names of the commands that it has run as a script."""
+    """The names of the writes that it has run as a script, without those that found nothing to remove."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -29,7 +29,8 @@ MAX_WATCHED_DATABASES = 16
 
 EXPIRED_KEYS_PER_TURN = 100
 
-BATCH_NS, KEYS_PER_CLOCK_CHECK = 3_000_000, 4
+BATCH_NS = 3_000_000
+KEYS_PER_CLOCK_CHECK = 4
 """With an index, a batch also ends by time. Search needs milliseconds to forget one long text."""
 
 MAX_COUNTED_CHANGES = 20_000
@@ -64,7 +65,8 @@ class ActiveExpiry:
 
     def latest_ms(self) -> int:
         """When a cycle will find work. It asks the stores, so it also sees what quick turns have written."""
-        keyspace, first_ms = self._context.keyspace, NEVER
+        keyspace = self._context.keyspace
+        first_ms = NEVER
         if self.next_ms != NOW and self.is_on and keyspace.deletes_expired:
             until_ms = keyspace.now_ms + LOOK_AHEAD_MS
             for database in self._watched:
@@ -80,8 +82,10 @@ class ActiveExpiry:
         self.next_ms = NOW if is_behind else keyspace.steady_ms + EXPIRE_EVERY_MS
         changes = min(max(keyspace.changes - self._changes, 0), MAX_COUNTED_CHANGES)
         self._changes = keyspace.changes
-        expiries_left, self._expiries_left = self._expiries_left, {}
-        had_fields_left, self._has_fields_left = self._has_fields_left, False
+        expiries_left = self._expiries_left
+        self._expiries_left = {}
+        had_fields_left = self._has_fields_left
+        self._has_fields_left = False
         if not self.is_on:
             return
         if keyspace.local_expiries and not self._context.gates.is_primary:
@@ -107,6 +111,10 @@ class ActiveExpiry:
         self._timer.record_spike("expire-cycle", began_ns)
 
     def _expire_keys(self, database: Database, added: int) -> None:
+        """Delete a batch of expired keys, and note if more are due.
+
+        `added` expiries are new since the last cycle.
+        """
         if self._delete_batch(database, Database.expire_due, added):
             self._expiries_left[database.index] = database.store.expiry_count
 
@@ -114,7 +122,13 @@ class ActiveExpiry:
         self._has_fields_left |= self._delete_batch(database, expire_due_fields, added)
 
     def _delete_batch(self, database: Database, delete: Callable[[Database, int], int], added: int) -> bool:
-        """Returns whether more may be due. The clock never cuts the part that keeps up with the clients."""
+        """Delete a batch with `delete(database, limit)`, which returns its count.
+
+        Returns whether more may be due.
+
+        If an index may be slow to remove a key, the batch also ends after `BATCH_NS`. The clock never cuts
+        the part that keeps up with the `added` expiries.
+        """
         limit = _batch_size(added)
         if not (database.indexes.filters and _may_forget_slowly(database)):
             return delete(database, limit) == limit
@@ -129,11 +143,11 @@ class ActiveExpiry:
 
 
 def _may_forget_slowly(database: Database) -> bool:
-    """An index of expiries needs the same short time for any key."""
+    """Whether the database has an index that may be slow to remove a key. An index of expiries never is."""
     indexes = database.indexes.by_factory.values()
     return any(index.types != () and not isinstance(index, ExpiryIndex) for index in indexes)
 
 
 def _batch_size(added: int) -> int:
-    """A quarter more than what was added, so that a backlog shrinks under any load."""
+    """How many keys to expire: a fixed number plus 1.25 times those `added`, so that a backlog shrinks."""
     return EXPIRED_KEYS_PER_TURN + max(added, 0) * 5 // 4

@@ -34,7 +34,10 @@ RESERVE_SHARE = 256
 BATCH_KEYS = 256 if IS_COMPILED else 16
 """A batch of this size takes a few hundred microseconds."""
 
-TENACITY_STEP_US, MAX_LINEAR_TENACITY, TENACITY_GROWTH, NO_TIME_LIMIT = 50, 10, 1.15, 100
+TENACITY_STEP_US = 50
+MAX_LINEAR_TENACITY = 10
+TENACITY_GROWTH = 1.15
+NO_TIME_LIMIT = 100
 """`maxmemory-eviction-tenacity`: 50 µs per step up to 10, then 15% more per step. 100 means no limit."""
 
 
@@ -42,7 +45,9 @@ class Eviction:
     """Keeps the data below `maxmemory`."""
 
     def __init__(self, context: ServerContext, propagation: Propagation, timer: CommandTimer) -> None:
-        self._context, self._keyspace, self._gates = context, context.keyspace, context.gates
+        self._context = context
+        self._keyspace = context.keyspace
+        self._gates = context.gates
         self._propagation = propagation
         self._timer = timer
         self.limit = 0
@@ -56,8 +61,10 @@ class Eviction:
         """Apply the limit and the policy. Eviction starts with the next command or turn."""
         config = self._context.config
         lfu = self.lfu_settings
-        lfu.log_factor, lfu.decay_minutes = config.lfu_log_factor, config.lfu_decay_time
-        keyspace, policy = self._keyspace, config.maxmemory_policy
+        lfu.log_factor = config.lfu_log_factor
+        lfu.decay_minutes = config.lfu_decay_time
+        keyspace = self._keyspace
+        policy = config.maxmemory_policy
         keyspace.set_lfu(lfu if policy.endswith("lfu") else None)
         keyspace.saves_access_info = policy.endswith(("lru", "lfu"))
         self.limit = config.maxmemory
@@ -65,6 +72,7 @@ class Eviction:
         self.is_evicting = self._gates.is_out_of_memory = False
 
     def due_ms(self) -> int:
+        """NOW if the data is over the limit, or was at the last check, and otherwise NEVER."""
         is_tight = self.limit and (self._keyspace.is_over_limit or self._gates.is_out_of_memory)
         return NOW if is_tight or self.is_evicting else NEVER
 
@@ -99,15 +107,21 @@ class Eviction:
         self._timer.record_spike("eviction-cycle", began_ns)
 
     def _evict_batch(self) -> bool:
-        """Returns False if the policy allows no key."""
-        keyspace, config, propagation = self._keyspace, self._context.config, self._propagation
+        """Evict one batch of keys, aiming a little below the limit.
+
+        Returns False if the policy allows no key.
+        """
+        keyspace = self._keyspace
+        config = self._context.config
+        propagation = self._propagation
         wanted_bytes = keyspace.max_data_bytes - self.limit // RESERVE_SHARE
         excess_share = (keyspace.data_bytes - wanted_bytes) / max(keyspace.data_bytes, 1)
         count = min(int(excess_share * len(keyspace)) + 1, BATCH_KEYS)
         chosen = victims(
             keyspace, self._context.rng, config.maxmemory_policy, config.maxmemory_samples, count
         )
-        evicted, is_propagating = 0, propagation.is_wanted
+        evicted = 0
+        is_propagating = propagation.is_wanted
         for database, keys in chosen:
             done = database.evict(keys, keyspace.data_bytes - wanted_bytes)
             evicted += done
@@ -121,7 +135,10 @@ class Eviction:
         return evicted > 0
 
     def _report_imports(self, handoffs: Iterable[Handoff]) -> None:
-        """Once for each import. No tool has warned of one that `cluster-layout` starts."""
+        """Warn that keys are evicted while slots are being imported.
+
+        Once for each import. No tool has warned of one that `cluster-layout` starts.
+        """
         arriving = {each.name: each.slots for each in handoffs if each.stage is Stage.ARRIVING}
         for name in sorted(arriving.keys() - self._reported_imports):
             self._context.log(Level.WARNING, f"Evicting keys to make room for slot migration {name}.")
@@ -129,6 +146,7 @@ class Eviction:
         self._reported_imports = set(arriving)
 
     def _time_limit_ns(self) -> float:
+        """How long one call may evict, according to `maxmemory-eviction-tenacity`."""
         tenacity = self._context.config.maxmemory_eviction_tenacity
         if tenacity >= NO_TIME_LIMIT:
             return float("inf")
@@ -138,7 +156,9 @@ class Eviction:
 
     @property
     def _may_evict(self) -> bool:
-        """Nothing is evicted during a pause. By default, a replica leaves eviction to its primary.
+        """Whether this node may evict now.
+
+        Nothing is evicted during a pause. By default, a replica leaves eviction to its primary.
 
         Loading must end first, or the rest of an AOF would build a part of an evicted value again.
         """

@@ -11,8 +11,12 @@ MAX_KEYS_PER_SLICE = 1024
 
 
 def fill_indexes(context: ServerContext) -> None:
-    """Run one slice. It reads the clock after each key, because one large value can take all of it."""
-    keyspace, clock_ns = context.keyspace, context.clock_ns
+    """Add keys to the indexes that are being filled, for one time slice.
+
+    It reads the clock after each key, because one large value can take the whole slice.
+    """
+    keyspace = context.keyspace
+    clock_ns = context.clock_ns
     ends_ns = clock_ns() + SLICE_NS
     database = next((each for each in keyspace.databases if each.indexes.filling), None)
     keyspace.fills_indexes = database is not None

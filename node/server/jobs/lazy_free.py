@@ -20,7 +20,8 @@ class LazyFree:
 
     def run(self, clock_ns: Callable[[], int]) -> bool:
         """Free one slice. Returns whether the time ran out, so that another slice should follow soon."""
-        keyspace, values = self._keyspace, self._keyspace.discarded_values
+        keyspace = self._keyspace
+        values = self._keyspace.discarded_values
         if not keyspace.discarded and not values:
             self._key_count = None
             return False
@@ -34,8 +35,13 @@ class LazyFree:
         return has_keys_left
 
     def _free_keys(self, clock_ns: Callable[[], int], ends_ns: int) -> bool:
+        """Free flushed keys until `ends_ns`, but at least as many as were added since the last slice.
+
+        Returns whether it had to stop early.
+        """
         keyspace = self._keyspace
-        before, self._key_count = self._key_count, len(keyspace)
+        before = self._key_count
+        self._key_count = len(keyspace)
         owed = 0 if before is None else self._key_count - before
         for keys in keyspace.discarded.copy():
             while keys.free(KEYS_PER_CLOCK_CHECK):

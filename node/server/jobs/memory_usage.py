@@ -20,7 +20,8 @@ class MemoryUsage:
     """The memory of one server, in bytes."""
 
     def __init__(self, context: ServerContext, replication: ReplicationStream, aof: AofState) -> None:
-        self._context, self._keyspace = context, context.keyspace
+        self._context = context
+        self._keyspace = context.keyspace
         self._replication = replication
         self._aof = aof
         self.peak_bytes = 0

@@ -27,16 +27,26 @@ class PopReturns:
     """Visits the abandoned pops in rounds. The newest goes first, which restores the order of a list."""
 
     def __init__(self, context: ServerContext, log: PopLog, timers: Timers) -> None:
-        self._context, self._log, self._timers = context, log, timers
+        self._context = context
+        self._log = log
+        self._timers = timers
         self.round: list[int] = []
         """The records that this round has yet to visit."""
         self._next_round_ms = 0
 
     def due_ms(self) -> int:
-        return NOW if self.round else self._next_round_ms if self._may_write else NEVER
+        """NOW during a round.
+
+        Otherwise the time of the next round, or NEVER while this node may not write.
+        """
+        if self.round:
+            return NOW
+        return self._next_round_ms if self._may_write else NEVER
 
     def run(self) -> None:
-        context, abandoned = self._context, self._log.abandoned
+        """Push back up to `POPS_PER_TURN` abandoned pops. Those that fail for now wait for the next round."""
+        context = self._context
+        abandoned = self._log.abandoned
         if not self._may_write:
             self.round.clear()
             return
@@ -52,14 +62,22 @@ class PopReturns:
 
     @property
     def _may_write(self) -> bool:
-        """The view changes first. A primary that is being demoted would take MOVED for a migration."""
-        gates, cluster = self._context.gates, self._context.cluster
+        """Whether this node is a primary that serves writes.
+
+        The cluster's view is asked too, because it changes first. A primary that is being demoted would take
+        MOVED for a migration, and drop the pop.
+        """
+        gates = self._context.gates
+        cluster = self._context.cluster
         if self._context.config.cluster_enabled and (cluster is None or cluster.view.myself.is_replica):
             return False
         return gates.is_primary and gates.cluster_ok and not gates.loading
 
     def _push(self, pop: Pop) -> bool:
-        """Returns False if it must be tried again."""
+        """Push a pop's elements back, or drop them if that can never succeed.
+
+        Returns False to try again later.
+        """
         context = self._context
         databases = context.keyspace.databases
         has_databases = context.gates.has_databases or context.config.cluster_whole_databases
@@ -78,7 +96,10 @@ class PopReturns:
         return True
 
     def _is_only_a_copy(self, home_slot: int | None) -> bool:
-        """Asks the view, as routing does. The database is hidden a little later."""
+        """Whether the database with this home slot is a hidden copy, which another shard serves.
+
+        This asks the view, as routing does. The database itself is hidden a little later.
+        """
         cluster = self._context.cluster
         if home_slot is None or cluster is None:
             return False

@@ -8,8 +8,11 @@ from typing import NamedTuple
 
 from shoal.node.server.state.gates import Gates
 
-NOW, NEVER = -1, 1 << 62
-SCRIPT, LOADING, PAUSE = 1, 2, 4
+NOW = -1
+NEVER = 1 << 62
+SCRIPT = 1
+LOADING = 2
+PAUSE = 4
 
 
 def never() -> int:
@@ -31,8 +34,11 @@ class Job(NamedTuple):
 
 
 class Schedule:
+    """The jobs of one server, in the order in which a turn runs them."""
+
     def __init__(self, gates: Gates, jobs: Sequence[Job]) -> None:
-        self._gates, self._jobs = gates, [(job.due_ms, job) for job in jobs]
+        self._gates = gates
+        self._jobs = [(job.due_ms, job) for job in jobs]
         self._work = [job.work for job in jobs]
         self._waking_jobs = [(job.due_ms, job) for job in jobs if job.latest_ms is not never]
         self._waking_work = [job.work for _, job in self._waking_jobs]
@@ -42,6 +48,7 @@ class Schedule:
         return Schedule(self._gates, [job for _, job in self._jobs if job.run == run])
 
     def run_due(self, steady_ms: int) -> bool:
+        """Run each job that has work, is due and need not wait. Returns whether any ran."""
         has_run = False
         for ask, job in compress(self._jobs, self._work):
             if ask() <= steady_ms and not (job.waits_for and self._holds(job)):
@@ -59,6 +66,7 @@ class Schedule:
         return until_ms
 
     def _holds(self, job: Job) -> int:
+        """The causes among `job.waits_for` that apply now, as a mask. The job must wait unless it is 0."""
         gates = self._gates
-        causes = SCRIPT * gates.is_script_suspended | LOADING * gates.loading
+        causes = SCRIPT * gates.is_script_suspended | LOADING * gates.loading  # True counts as 1
         return job.waits_for & (causes | PAUSE if gates.pause.until_ms else causes)

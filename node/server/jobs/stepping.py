@@ -28,7 +28,9 @@ class Paused(Blocked):
 
     steps: Steps | Preparation
     spent_ns: int = 0
+    """The time that its earlier slices took, for the slow log."""
     departures: int = 0
+    """`Database.departures` at the last slice. It grows when the whole database moves to another shard."""
 
 
 def outlasts_input(session: Session) -> bool:
@@ -43,7 +45,12 @@ def outlasts_input(session: Session) -> bool:
 
 
 def _start_over() -> Preparation:
-    """Replaces a read whose whole database has moved, and would look empty. The gates hand it back."""
+    """Steps that only answer TRYAGAIN.
+
+    They replace a read whose whole database has moved, and would look empty.
+
+    Their result passes the gates again, which usually redirect the command first.
+    """
     yield from ()
     return lambda: CommandError("TRYAGAIN The database has moved during the command")
 
@@ -55,11 +62,16 @@ class Stepping:
     """`GateChecks.admits`, which the server sets."""
 
     def __init__(self, context: ServerContext, blocked: BlockedClients, runner: CommandRunner) -> None:
-        self._context, self._blocked, self._runner = context, blocked, runner
+        self._context = context
+        self._blocked = blocked
+        self._runner = runner
         self.sessions = blocked.by_reason(BlockReason.STEPS)
 
     def begin(self, session: Session, steps: Steps | Preparation) -> Reply:
-        """Return the reply, or block the client if its first slice is not enough."""
+        """Run the first slice of a command.
+
+        Returns its reply, or NO_REPLY if the client now waits for more.
+        """
         earlier = self._blocked.forget(session)  # set if the merge of a query for all shards goes on in steps
         reply = self._run_slice(session, steps)
         if earlier is not None and session.blocked is not None:
@@ -67,6 +79,12 @@ class Stepping:
         return reply() if callable(reply) else reply
 
     def _run_slice(self, session: Session, steps: Steps | Preparation) -> Reply | Callable[[], Reply]:
+        """Advance `steps` for one time slice.
+
+        Returns their result, or blocks the client and returns NO_REPLY.
+
+        The result is a reply, or a function that makes the write which the steps have prepared.
+        """
         clock_ns = self._context.clock_ns
         ends_ns = clock_ns() + SLICE_NS
         try:
@@ -81,13 +99,19 @@ class Stepping:
         return NO_REPLY
 
     def run(self) -> None:
-        """The client is not blocked during its slice, so that its last step can begin another wait."""
-        runner, session = self._runner, next(iter(self.sessions.values()))
-        paused, entry = self._blocked.forget(session), session.last_entry
+        """Run the next slice of the command that has waited longest, and reply if that was its last.
+
+        The client is not blocked during its slice, so that its last step can begin another wait.
+        """
+        runner = self._runner
+        session = next(iter(self.sessions.values()))
+        paused = self._blocked.forget(session)
+        entry = session.last_entry
         assert isinstance(paused, Paused) and entry is not None
         if session.db.departures != paused.departures and entry.uses_database and not entry.is_write:
             paused.steps = _start_over()
-        changes, began_ns = self._context.keyspace.changes, self._context.clock_ns()
+        changes = self._context.keyspace.changes
+        began_ns = self._context.clock_ns()
         try:
             reply = runner.plug_ins.call(session, lambda: self._run_slice(session, paused.steps))
         except Exception as error:
@@ -114,7 +138,10 @@ class Stepping:
     def _write(
         self, session: Session, entry: CommandEntry, argv: Arguments, write: Callable[[], Reply]
     ) -> Reply:
-        """Meanwhile the slot may have moved, or memory run out. A held command starts again later."""
+        """Pass the gates again, and make the write that a command has prepared in steps.
+
+        Meanwhile the slot may have moved, or memory run out. A command that a gate holds starts again later.
+        """
         try:
             is_admitted = self.admits(session, entry, argv)
         except CommandError as error:

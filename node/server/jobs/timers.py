@@ -43,8 +43,13 @@ class Timers:
         runner: CommandRunner,
         blocked: BlockedClients,
     ) -> None:
-        self._context, self._keyspace, self._session = context, context.keyspace, session
-        self._table, self._admits, self._runner, self._blocked = table, admits, runner, blocked
+        self._context = context
+        self._keyspace = context.keyspace
+        self._session = session
+        self._table = table
+        self._admits = admits
+        self._runner = runner
+        self._blocked = blocked
         self._due_ms = dict.fromkeys(TIMERS, 0)
         self._awaited_types = {name.encode() for timer in TIMERS for name in timer.for_types}
         self._all_await_types = all(timer.for_types for timer in TIMERS)
@@ -57,6 +62,7 @@ class Timers:
         """What `Keyspace.changes` is unless the running timer has written directly."""
 
     def run(self) -> None:
+        """Call the timers that are due, and work out when the next one is."""
         steady_ms = self._keyspace.steady_ms
         self.latest_ms = NEVER
         self.needs_ticks = False
@@ -74,11 +80,13 @@ class Timers:
         return self._awaited_types.isdisjoint(keyspace.value_types)
 
     def _skip_due(self, steady_ms: int) -> None:
+        """Put off each timer that is due by one period, without calling it."""
         for timer, due_ms in self._due_ms.items():
             if steady_ms >= due_ms:
                 self._due_ms[timer] = steady_ms + timer.every_ms
 
     def _call_due(self, steady_ms: int) -> None:
+        """Call the timers that are due and awake. One that has more work is due again in the next turn."""
         for timer, due_ms in self._due_ms.items():
             is_awake = self._is_awake(timer)
             if steady_ms >= due_ms:
@@ -88,18 +96,30 @@ class Timers:
             self.needs_ticks |= is_awake
 
     def execute_in(self, database: Database, *args: bytes) -> Reply:
-        """Run a command of the server's own under the same rule. Raises CommandError for an error reply."""
-        self._session.db, self._changes = database, self._keyspace.changes
+        """Run a command of the server's own as a timer would, through the gates.
+
+        Raises CommandError for an error.
+        """
+        self._session.db = database
+        self._changes = self._keyspace.changes
         try:
             return self._execute(*args)
         finally:
             self._leave_database()
 
     def _leave_database(self) -> None:
-        """The merge of a timer's query runs later in this session. It needs the data of database 0."""
+        """Select database 0 again in the timers' session.
+
+        The merge of a timer's query runs later in this session. It needs the data of database 0.
+        """
         self._session.db = self._keyspace.databases[0]
 
     def _is_awake(self, timer: Timer) -> bool:
+        """Whether a timer can have work.
+
+        One that names types is awake once the node has data of one of them. Any other is once its code is
+        imported.
+        """
         if not timer.for_types:
             return not isinstance(timer.function, LazyFunction) or timer.function.is_imported
         keyspace = self._keyspace
@@ -110,6 +130,7 @@ class Timers:
         return has_data and any(data.type_name in timer.for_types for data in keyspace.all_module_data())
 
     def _call(self, timer: Timer) -> bool:
+        """Call one timer, and return whether it has more work. An exception is logged, or stops the node."""
         self._changes = self._keyspace.changes
         has_more = False
         try:
@@ -123,12 +144,18 @@ class Timers:
         return has_more
 
     def _end_reading(self) -> None:
+        """Stop the node if the timer has changed a key without a command. Propagate expired keys."""
         if self._keyspace.changes != self._changes:
             self._context.stop("a plug-in's timer", RuntimeError("it has changed a key without a command"))
         self._runner.propagation.propagate_each()  # the expired keys that it came across
 
     def _execute(self, *args: bytes) -> Reply:
-        session, argv = self._session, list(args)
+        """Run a timer's command and return its reply.
+
+        Raises CommandError for an error, or if it would have to wait.
+        """
+        session = self._session
+        argv = list(args)
         self._end_reading()
         entry = self._table.find(argv)
         if not entry.runs_in_scripts:

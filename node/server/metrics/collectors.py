@@ -36,7 +36,8 @@ def _number(text: str) -> float:
 
 
 def _node(server: Server) -> Iterator[Metric]:
-    config, keyspace = server.config, server.keyspace
+    config = server.config
+    keyspace = server.keyspace
     started_ms = keyspace.now_ms - (keyspace.steady_ms - server.started_ms)
     yield _gauge("up", "Always 1. Use the metric named up to detect a node that is down.").add(1)
     yield _gauge("start_time_seconds", "The Unix time at which the node started.").add(started_ms // 1000)
@@ -48,6 +49,7 @@ def _node(server: Server) -> Iterator[Metric]:
 
 
 def _info(server: Server) -> Iterator[Metric]:
+    """Yield the metrics that come from the fields of INFO, under redis_exporter's names."""
     info = dict([line.partition(":")[::2] for line in info_text(server, _PLAIN_SECTIONS).split("\r\n")])
     for new_metric, fields in ((_gauge, names.GAUGES), (_counter, names.COUNTERS)):
         for field, name in fields.items():
@@ -63,6 +65,7 @@ def _info(server: Server) -> Iterator[Metric]:
 
 
 def _primary_link(info: Mapping[str, str]) -> Iterator[Metric]:
+    """Yield a replica's metrics about its primary, labeled with the primary's address."""
     address = {field: info[field] for field in ("master_host", "master_port")}
     yield _gauge("slave_info", "This replica's primary.").add(1, **address, read_only=info["slave_read_only"])
     for field, name in names.PRIMARY_LINK_GAUGES.items():
@@ -84,6 +87,7 @@ def _replicas(server: Server) -> Iterator[Metric]:
 
 
 def _cluster(server: Server) -> Iterator[Metric]:
+    """Yield this node's slot count, and each field of CLUSTER INFO that is a number or a state."""
     if server.cluster is not None:
         slots = Metric("shoal_owned_slots", "gauge", "The number of hash slots that this node owns.")
         yield slots.add(server.cluster.view.myself.slot_count)
@@ -95,6 +99,7 @@ def _cluster(server: Server) -> Iterator[Metric]:
 
 
 def _databases(server: Server) -> Iterator[Metric]:
+    """Yield each database's keys, expiring keys and mean TTL. The copy of a migration is left out."""
     keys = _gauge("db_keys", "The number of keys.")
     expiring = _gauge("db_keys_expiring", "The number of keys with a TTL.")
     ttls = _gauge("db_avg_ttl_seconds", "The estimated mean TTL of those keys.")
@@ -129,6 +134,7 @@ def _commands(server: Server) -> Iterator[Metric]:
 
 
 def _tracked_commands(server: Server) -> Iterator[tuple[str, CommandEntry]]:
+    """The commands that have been called, by name, or none if `latency-tracking` is off."""
     if server.config.latency_tracking:
         yield from ((entry.spec.full_name, entry) for entry in server.table.used_entries() if entry.calls)
 
@@ -144,6 +150,7 @@ def _percentiles(server: Server) -> Iterator[Metric]:
 
 
 def _histograms(server: Server) -> Iterator[Metric]:
+    """Yield the cumulative histogram of each command's duration, with a bucket for every power of four."""
     metric = Metric("redis_commands_latencies_usec", "histogram", "The distribution of a command's duration.")
     for name, entry in _tracked_commands(server):
         *below, total = accumulate(entry.histogram)
@@ -155,6 +162,7 @@ def _histograms(server: Server) -> Iterator[Metric]:
 
 
 def _slow_events(server: Server) -> Iterator[Metric]:
+    """Yield the metrics about the last slow command, and about the last latency spike of each event."""
     entries = server.command_logs.slow.entries
     last_id, last_us = (entries[0].id, entries[0].measure) if entries else (0, 0)
     yield _gauge("slowlog_length", "The number of entries in the slow log.").add(len(entries))

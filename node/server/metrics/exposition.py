@@ -32,7 +32,10 @@ class Metric:
 
 
 def encode(metrics: Iterable[Metric]) -> bytes:
-    """Leaves out metrics without series. An invalid character in a name becomes `_`, as in redis_exporter."""
+    """Render metrics in the text format, leaving out those without series.
+
+    An invalid character in a name becomes `_`, as in redis_exporter.
+    """
     lines = []
     for metric in metrics:
         if metric.series:
@@ -48,6 +51,9 @@ def _braces(*labels: tuple[str, str | int]) -> str:
 
 
 def _escape(label: str) -> str:
-    """Bytes that are not UTF-8 become `?` here, so that labels that differ only in them are one series."""
+    """Escape a label's value.
+
+    Bytes that are not UTF-8 become `?` here, so that labels that differ only in them are one series.
+    """
     text = label.encode("utf-8", "replace").decode()
     return text.replace("\\", "\\\\").replace('"', '\\"').replace("\n", "\\n")

@@ -52,7 +52,8 @@ def totals(texts: Iterable[tuple[str, bool]]) -> dict[str, str]:
     for text, has_slots in texts:
         for title, section in sections_of(text).items():
             if title[2:].lower() in (SUMMED if has_slots else OF_ALL_NODES):
-                fields, counts_all = sections[title], has_slots or title != "# Stats"
+                fields = sections[title]
+                counts_all = has_slots or title != "# Stats"
                 for line in section.split("\r\n")[1:-1]:
                     name, _, value = line.partition(":")
                     if counts_all or _STATS_OF_CLIENTS.search(name):
@@ -61,6 +62,10 @@ def totals(texts: Iterable[tuple[str, bool]]) -> dict[str, str]:
 
 
 def _section(title: str, fields: dict[str, list[str]]) -> str:
+    """Merge the nodes' values of each field into one section.
+
+    Sizes for humans and percentages are recomputed.
+    """
     merged: dict[str, str] = {}
     for name in sorted(fields, key=lambda name: int(name[2:])) if title == "# Keyspace" else fields:
         if fields[name].count("0") == len(fields[name]):  # most are
@@ -78,6 +83,11 @@ def _section(title: str, fields: dict[str, list[str]]) -> str:
 
 
 def _value(name: str, values: list[str]) -> str:
+    """Merge the nodes' values of one field: the largest, the smallest or, by default, their sum.
+
+    Of values that are no numbers, `err` wins, and otherwise the first. One node without `maxmemory` means
+    that the cluster has none.
+    """
     first = values[0]
     if not first[-1:].isdigit():
         return "err" if "err" in values else first
@@ -96,7 +106,7 @@ def _is_largest(name: str) -> bool:
 
 
 def _record(name: str, values: list[str]) -> str:
-    """Such as `keys=3,expires=1,avg_ttl=500`."""
+    """Merge values such as `keys=3,expires=1,avg_ttl=500` item by item. Averages are weighted."""
     columns: dict[str, list[str]] = defaultdict(list)
     for item in ",".join(filter(None, values)).split(","):
         column, _, value = item.partition("=")

@@ -35,7 +35,8 @@ class CommandTimer:
     def apply_config(self) -> None:
         """Set the threshold for slow commands."""
         config = self._context.config
-        slow_us, spike_ms = config.slowlog_log_slower_than, config.latency_monitor_threshold
+        slow_us = config.slowlog_log_slower_than
+        spike_ms = config.latency_monitor_threshold
         thresholds_us = (slow_us if slow_us >= 0 else NEVER_SLOW_US, spike_ms * 1000 or NEVER_SLOW_US)
         self.slow_after_ns = 1000 * min(*thresholds_us, NEVER_SLOW_US)
 

@@ -31,7 +31,8 @@ class KeyRates:
     """
 
     def __init__(self, context: ServerContext) -> None:
-        self._config, self._keyspace = context.config, context.keyspace
+        self._config = context.config
+        self._keyspace = context.keyspace
         self.samples: list[tuple[int, bytes]] = []
         """The database and key of accesses that wait for `count_samples`. Counting in bulk is faster."""
         self.reset()
@@ -42,16 +43,20 @@ class KeyRates:
         self.last_samples = self.last_duration_ms = 0
         self.was_exact = False
         """Whether the last window counted every access."""
-        self._weight, self._taken = 1, 0
+        self._weight = 1
+        self._taken = 0
         self._begin_window()
 
     def _begin_window(self, *, is_exact: bool = False) -> None:
+        """Reset the counts for a new window. An exact one counts every access instead of a sample."""
         self.samples.clear()
         self._counts: Counter[tuple[int, bytes]] = Counter()
         """The estimated accesses, multiplied by the sampling percentage so that they are integers."""
         self._sum_of_counts = 0
+        """The same for all keys together."""
         self._is_exact = is_exact
-        self._total, self._began_ms = 0, self._keyspace.steady_ms
+        self._total = 0
+        self._began_ms = self._keyspace.steady_ms
 
     @property
     def probability(self) -> float:
@@ -61,10 +66,17 @@ class KeyRates:
 
     @property
     def _count_per_sample(self) -> int:
+        """What one sample adds to a count: the accesses that it stands for, times the sampling percentage."""
         return self._config.hotkeys_sampling_percentage if self._is_exact else 100 * self._weight
 
     def count_samples(self) -> None:
-        config, counts = self._config, self._counts
+        """Add the waiting samples to the counts, and sample less from now on if there have been too many.
+
+        An exact window changes to sampling once it has seen twice the accesses of a quiet one. In a sampled
+        one, the probability falls by `THINNING` whenever a tick has used up its samples.
+        """
+        config = self._config
+        counts = self._counts
         increment = self._count_per_sample
         for sample in self.samples:
             counts[sample] = counts.get(sample, 0) + increment
@@ -84,15 +96,18 @@ class KeyRates:
         """Complete the window if it is due, and undo the thinning of the last tick."""
         if self.samples:
             self.count_samples()
-        self._weight, self._taken = 1, 0
-        config, duration_ms = self._config, self._keyspace.steady_ms - self._began_ms
+        self._weight = 1
+        self._taken = 0
+        config = self._config
+        duration_ms = self._keyspace.steady_ms - self._began_ms
         if duration_ms < 0:  # the first turn has set the monotonic clock
             self._begin_window()
         elif duration_ms >= 1000 * config.hotkeys_window_seconds:
             scale = 1000 / duration_ms / config.hotkeys_sampling_percentage
             top = self._counts.most_common(config.hotkeys_top_k)
             self.hottest = [(key, database, round(count * scale)) for (database, key), count in top]
-            self.last_samples, self.last_duration_ms = self._total, duration_ms
+            self.last_samples = self._total
+            self.last_duration_ms = duration_ms
             self.was_exact = self._is_exact
             self._begin_window(is_exact=self._sum_of_counts * scale < QUIET_ACCESSES_PER_SECOND)
 
@@ -131,15 +146,19 @@ class KeyProfile:
     """What each key costs between HOTKEYS START and HOTKEYS STOP."""
 
     def __init__(self, context: ServerContext, rng: Random, options: ProfileOptions) -> None:
-        self._context, self.options = context, options
+        self._context = context
+        self.options = options
         self.sampler = Sampler(rng, options.ratio, PROFILED_PER_TICK)
-        self.nanoseconds, self.net_bytes = KeyCosts(options.count), KeyCosts(options.count)
+        self.nanoseconds = KeyCosts(options.count)
+        self.net_bytes = KeyCosts(options.count)
         self.is_active = True
         self.started_unix_ms = context.keyspace.now_ms
-        self._started_ms, self._cpu_at_start = context.keyspace.steady_ms, context.host.cpu_times()
+        self._started_ms = context.keyspace.steady_ms
+        self._cpu_at_start = context.host.cpu_times()
         self.duration_ms = self.user_ms = self.system_ms = 0
 
     def add(self, database: Database, keys: Sequence[bytes], nanoseconds: int, net_bytes: int) -> None:
+        """Charge a sampled command to its keys. They count only if their slot is among the selected ones."""
         if keys:
             slots = self.options.slots
             selected = keys if not slots or database.slot_of(keys[0]) in slots else ()
@@ -148,11 +167,14 @@ class KeyProfile:
 
     @property
     def is_due(self) -> bool:
+        """Whether the profile has a DURATION, and that has passed."""
         return 0 < 1000 * self.options.seconds <= self._context.keyspace.steady_ms - self._started_ms
 
     def update_times(self) -> None:
+        """Bring the duration and the processor times up to date, unless the profile has stopped."""
         if self.is_active:
-            before, now = self._cpu_at_start, self._context.host.cpu_times()
+            before = self._cpu_at_start
+            now = self._context.host.cpu_times()
             self.duration_ms = self._context.keyspace.steady_ms - self._started_ms
             self.user_ms = int(1000 * (now.user - before.user))
             self.system_ms = int(1000 * (now.system - before.system))

@@ -27,6 +27,7 @@ Histograms = dict[bytes, Counter[int]]
 
 
 def keysizes_section(keyspace: Keyspace) -> Generator[None, None, str]:
+    """Build the section. It yields after each batch of keys, so that other clients can run."""
     lines = ["# Keysizes\r\n"]
     for database in filter(len, keyspace.databases):
         for name, counts in (yield from _count(database)).items():
@@ -36,6 +37,7 @@ def keysizes_section(keyspace: Keyspace) -> Generator[None, None, str]:
 
 
 def _count(database: Database) -> Generator[None, None, Histograms]:
+    """Scan a database, and count its values by type and by the bit length of their size."""
     histograms: Histograms = {name: Counter() for name in _FIELDS}
     cursor = None
     while cursor != 0:
@@ -48,6 +50,6 @@ def _count(database: Database) -> Generator[None, None, Histograms]:
 
 
 def _lower_bound(bits: int) -> str:
-    """Such as `0`, `512` or `2K`."""
+    """The smallest length with this many bits, such as `0`, `512` or `2K`."""
     unit, power = divmod(bits - 1, 10)
     return f"{1 << power}{('', 'K', 'M', 'G', 'T')[unit]}" if bits else "0"

@@ -43,7 +43,7 @@ class LatencyMonitor:
 
     def reset(self, events: Sequence[str]) -> int:
         """Reset these events, or all if none is given. Returns how many existed."""
-        forgotten = [event for event in (events or list(self.events)) if event in self.events]
+        forgotten = self.events.keys() & (events or self.events)
         for event in forgotten:
             del self.events[event]
         return len(forgotten)

@@ -26,6 +26,7 @@ blocked or suspended command. The request of such a command has been counted alr
 
 
 def named_keys(entry: CommandEntry, argv: Sequence[bytes]) -> list[bytes]:
+    """The keys among a command's arguments. Shard channels do not count."""
     if entry.key_position == 1 and not entry.spec.names_shard_channels:
         return [argv[1]]
     return [argv[position] for position in entry.spec.key_positions(argv)]
@@ -35,12 +36,14 @@ class Meter:
     """Feeds the slot counters, the key rates and the active profile."""
 
     def __init__(self, rates: KeyRates, rng: Random) -> None:
-        self._rates, self._rng = rates, rng
+        self._rates = rates
+        self._rng = rng
         self.restart(None, None)
 
     def restart(self, counters: SlotCounters | None, profile: KeyProfile | None) -> None:
         """Set what to measure until the next tick."""
-        self._slots, self.profile = counters, profile
+        self._slots = counters
+        self.profile = profile
         self._slot_sampler = Sampler(self._rng, budget=EXACT_PER_TICK)
         self._read_probability()
 
@@ -71,6 +74,10 @@ class Meter:
     def _count_slots(
         self, slots: SlotCounters, calls: list[MeteredCall], each_ns: int, shared_bytes: int
     ) -> None:
+        """Charge the sampled calls to their slots.
+
+        Each is scaled by the number of calls that it stands for.
+        """
         for call, weight in self._slot_sampler.pick(calls):
             _, entry, argv, known_slot, nanoseconds, reply_bytes, is_resumed = call
             if (slot := entry.slot(argv) if known_slot is None else known_slot) < SLOT_COUNT:
@@ -79,6 +86,7 @@ class Meter:
                 slots.add(slot, weight * (nanoseconds + each_ns), weight * bytes_in, weight * bytes_out)
 
     def _count_accesses(self, sampler: Sampler, calls: list[MeteredCall]) -> None:
+        """Pass the keys of the sampled calls to the key rates. A resumed call has been counted already."""
         samples = self._rates.samples
         for (db, entry, argv, _, _, _, is_resumed), _ in sampler.pick(calls):
             for key in () if is_resumed else named_keys(entry, argv):

@@ -41,7 +41,11 @@ class Monitors:
 
 
 def _is_of_application(session: Session, entry: CommandEntry) -> bool:
-    """On a client port, only commands on data count. A node's login looks like that of any client."""
+    """Whether a command is an application's, so that the monitors on the plain port see it too.
+
+    On the ordinary client port, only commands on data count, because a node's login looks like that of any
+    client.
+    """
     if session.is_script:
         return not session.client.is_replay
     is_on_data = (entry.uses_database or entry.is_write or entry.spec.channels) and not entry.spec.internal
@@ -49,6 +53,10 @@ def _is_of_application(session: Session, entry: CommandEntry) -> bool:
 
 
 def _show(session: Session, argv: Arguments, monitors: list[Session]) -> None:
+    """Send a command to these monitors.
+
+    On a proxy's link it is a push, so that it is not taken for a reply.
+    """
     if monitors:
         line = Status(monitor_line(session, argv))
         for monitor in monitors:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+
 from shoal.node.resp.parser import Arguments
 from shoal.node.server.config.config import DIRECTIVES
 
@@ -13,8 +15,10 @@ def redacted(argv: Arguments) -> Arguments:
     name = argv[0].upper()
     if name in (b"AUTH", b"SHARED-SYNC"):
         hidden = list(range(1, len(argv)))
-    elif name in (b"HELLO", b"MIGRATE"):
-        hidden = _after_auth(argv)
+    elif name == b"HELLO":
+        hidden = _credentials(argv, {b"AUTH": 2})
+    elif name == b"MIGRATE":
+        hidden = _credentials(argv, {b"AUTH": 1, b"AUTH2": 2})
     elif name == b"CLUSTER" and len(argv) > 1 and argv[1].upper() == b"MIGRATESLOTS":
         hidden = [at for at in range(2, len(argv)) if b"AUTH" in (argv[at - 1].upper(), argv[at - 2].upper())]
     elif name == b"ACL" and len(argv) > 2 and argv[1].upper() == b"SETUSER":
@@ -29,12 +33,16 @@ def redacted(argv: Arguments) -> Arguments:
     return shown
 
 
-def _after_auth(argv: Arguments) -> list[int]:
-    for position, argument in enumerate(argv):
-        if argument.upper() in (b"AUTH", b"AUTH2"):
-            count = 1 if argv[0].upper() == b"MIGRATE" and argument.upper() == b"AUTH" else 2
-            return [at for at in range(position + 1, position + 1 + count) if at < len(argv)]
-    return []
+def _credentials(argv: Arguments, operands: Mapping[bytes, int]) -> list[int]:
+    """Return the positions of the `operands` of each login option.
+
+    Any argument that is spelled like such an option counts, so that a syntax error hides a password too.
+    """
+    hidden: list[int] = []
+    for position in range(1, len(argv)):
+        count = operands.get(argv[position].upper(), 0)
+        hidden += range(position + 1, min(position + 1 + count, len(argv)))
+    return hidden
 
 
 def _is_sensitive(name: bytes) -> bool:

@@ -24,12 +24,15 @@ class Sampler:
     """
 
     def __init__(self, rng: Random, ratio: float = 1, budget: int = sys.maxsize) -> None:
-        self._rng, self._ratio, self._budget = rng, ratio, budget
+        self._rng = rng
+        self._ratio = ratio
+        self._budget = budget
         self.restart()
 
     def restart(self) -> None:
         """Return to the full probability."""
-        self._taken, self._weight = 0, 1
+        self._taken = 0
+        self._weight = 1
         self.gap = self._draw_gap()
         """How many commands to skip before the next sample. The caller subtracts those that it sees."""
 
@@ -50,6 +53,7 @@ class Sampler:
             yield sample, weight
 
     def _draw_gap(self) -> int:
+        """Draw how many commands to skip, from the geometric distribution for the present probability."""
         ratio = self._ratio * self._weight
         return int(log1p(-self._rng.random()) / log1p(-1 / ratio)) if ratio > 1 else 0
 

@@ -23,7 +23,8 @@ class SlotCounters:
         self.cells = memoryview(self.memory)[self.start : self.start + ROW * SLOT_COUNT]
 
     def add(self, slot: int, nanoseconds: int, bytes_in: int, bytes_out: int) -> None:
-        cells, row = self.cells, ROW * slot
+        cells = self.cells
+        row = ROW * slot
         cells[row + NANOSECONDS] += nanoseconds
         cells[row + BYTES_IN] += bytes_in
         cells[row + BYTES_OUT] += bytes_out

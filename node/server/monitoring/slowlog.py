@@ -40,7 +40,8 @@ class Slowlog:
         """Log a command, with its arguments redacted and truncated."""
         if session.is_link:
             argv = _as_typed(argv)
-        max_count, max_bytes = self._config.slowlog_entry_max_argc, self._config.slowlog_entry_max_string_len
+        max_count = self._config.slowlog_entry_max_argc
+        max_bytes = self._config.slowlog_entry_max_string_len
         shown = [_shorten(argument, max_bytes) for argument in redacted(argv)[:max_count]]
         if len(argv) > max_count:
             rest = len(argv) - max_count + 1
@@ -51,7 +52,11 @@ class Slowlog:
 
 
 def _as_typed(argv: Arguments) -> Arguments:
-    """The command of a plain client, given what its proxy has made of it."""
+    """Undo the proxy's rewriting of a command, so that the log shows what the client has sent.
+
+    The proxy serves clients without cluster support. It renames SCAN and XREAD, and wraps a command such as
+    KEYS or FLUSHALL as `PLAIN-KEYS slots command...` or `PLAIN-FLUSH slots command...`.
+    """
     if argv[0] in (b"PLAIN-SCAN", b"PLAIN-XREAD"):
         return [argv[0].removeprefix(b"PLAIN-"), *argv[1:]]
     return argv[2:] if argv[0] in (b"PLAIN-KEYS", b"PLAIN-FLUSH") and len(argv) > 2 else argv

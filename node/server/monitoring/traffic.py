@@ -29,7 +29,8 @@ class Traffic:
     """The slot and key statistics of one server."""
 
     def __init__(self, context: ServerContext, table: CommandTable) -> None:
-        self._context, self._table = context, table
+        self._context = context
+        self._table = table
         self._rng = Random(0)  # not the server's, so that sampling cannot change what SPOP returns
         self._slot_bits = 0
         self.slots: SlotCounters | None = None
@@ -76,12 +77,14 @@ class Traffic:
         if self.meter.profile is not None and self.meter.profile.is_due:
             self.stop_profile()
         if self.slots is not None and self._context.cluster is not None:
-            before, self._slot_bits = self._slot_bits, self.shard_slots
+            before = self._slot_bits
+            self._slot_bits = self.shard_slots
             if before != self._slot_bits:
                 self.slots.clear(before & ~self._slot_bits)
         self._restart_meter()
 
     def _configure(self) -> None:
+        """Create or drop the slot counters, and mark the commands that are to be metered."""
         config = self._context.config
         counts_slots = config.cluster_enabled and config.cluster_slot_stats_enabled
         self.slots = (self.slots or SlotCounters()) if counts_slots else None
@@ -92,6 +95,7 @@ class Traffic:
         self._restart_meter()
 
     def _restart_meter(self) -> None:
+        """Give the meter the present counters and profile, and let it sample at the full rate again."""
         profile = self.profile if self.is_profiling else None
         if profile is not None:
             profile.sampler.restart()

@@ -7,14 +7,20 @@ cimport cython
 from cpython.long cimport PyLong_AsUnsignedLongLongMask
 from libc.stdint cimport UINT64_MAX
 
+from shoal.node.dataset.native.key_entry cimport is_due
+from shoal.node.dataset.native.key_table cimport Place, locate
 from shoal.node.dataset.native.slots cimport slot_of
+from shoal.node.resp.native.buffer cimport to_bytes
 from shoal.node.server.native.attributes cimport Attribute, attribute, load
-from shoal.node.server.native.commands cimport EXEC, MULTI
+from shoal.node.server.native.commands cimport EXEC, HANDLER, MULTI
 from shoal.node.server.native.requests cimport NO_SLOT, REFUSED, arguments_of
 
+from shoal.node.commands.spec import Flag
+from shoal.node.server.gate_checks import GateChecks
 from shoal.node.server.gate_table import MARKER_FOR_A_READ, MARKER_FOR_A_WRITE, REPLICA_NEEDS_PYTHON, SLOT
 from shoal.node.server.scripting.checks import possible_flags
 from shoal.node.server.state import command_entry
+from shoal.node.server.state.gates import has_keys_in_flight
 from shoal.node.server.state.session import Session
 
 cdef Attribute CLOSED_GATES = attribute(Session, "closed_gates")
@@ -27,18 +33,23 @@ cdef Attribute IS_LINK = attribute(Session, "_is_link")
 cdef char SERVED = command_entry.SERVED, SERVED_IF_READONLY = command_entry.SERVED_IF_READONLY
 cdef char SERVED_FOR_READS = command_entry.SERVED_FOR_READS
 cdef int ANY_SLOT = command_entry.ANY_SLOT, SEVERAL_SLOTS = command_entry.SEVERAL_SLOTS
+cdef object ASKING = int(Flag.ASKING)
 
 
 @cython.final
 cdef class Checks:
-    def __cinit__(self, gates, acl, Commands commands not None):
-        self._gates, self._acl, self._commands = gates, acl, commands
+    def __cinit__(self, context, acl, Commands commands not None):
+        gates = context.gates
+        self._context, self._gates, self._acl, self._commands = context, gates, acl, commands
         self._need_python = gates.mask(lambda gate: not gate.is_compiled)
         self._closing_exec, self._marker_requests = gates.closing_exec, gates.marker_requests
         self._for_markers = gates.mask(lambda gate: gate.name in (MARKER_FOR_A_WRITE, MARKER_FOR_A_READ))
         self._for_read_markers = gates.mask(lambda gate: gate.name == MARKER_FOR_A_READ)
         self._for_replicas = gates.mask(lambda gate: gate.name == REPLICA_NEEDS_PYTHON)
         self._for_slots = gates.mask(lambda gate: gate.name == SLOT)
+        self._for_keys_in_flight = gates.mask(
+            lambda gate: gate.when is has_keys_in_flight and gate.refusal is GateChecks.hold_leaving
+        )
         self._has_whole_databases, self.home_slot = gates.config.cluster_whole_databases, NO_SLOT
 
     cdef int begin(self, bint is_replay) except -1:
@@ -106,13 +117,15 @@ cdef class Checks:
         cdef int slot = NO_SLOT
         cdef Py_ssize_t position, span = 0
         self.spans_slots = False
-        if not self.is_open(command) or not command.min_args <= argc <= command.max_args:
+        if not command.min_args <= argc <= command.max_args:
+            return REFUSED
+        if not (self.is_open(command) or self._passes_keys_in_flight(command, argv, argc)):
             return REFUSED
         if command.is_irregular:
             return self._check_by_declaration(command, argv, argc)
         if command.has_keys:
             argv += command.first_key
-            slot, span = slot_of(argv[0]), command.key_count or argc - command.first_key - command.after_keys
+            slot, span = slot_of(argv[0]), _key_span(command, argc)
             if self.served is not None:
                 if (<char*>self.served)[slot] != SERVED and not self.serves(command, slot):
                     return REFUSED
@@ -125,6 +138,64 @@ cdef class Checks:
         if self._permissions is None or self._permissions.allows(command, argv, span, command.key_step or 1):
             return slot
         return REFUSED
+
+    cdef bint _passes_keys_in_flight(self, Command command, const Slice* argv, Py_ssize_t argc) except -1:
+        """Whether only keys in flight close a gate, and the command names none. See `leaving_keys.py`."""
+        if self._closed & command.gates != self._for_keys_in_flight:
+            return False
+        if command.kind != HANDLER or command.is_irregular or command.entry.writes_any_key:
+            return False
+        in_flight = self._gates.migrating_keys
+        cdef Py_ssize_t position = 0, span = _key_span(command, argc) if command.has_keys else 0
+        while position < span:
+            if to_bytes(argv[command.first_key + position]) in in_flight:
+                return False
+            position += command.key_step or 1
+        return True
+
+    cdef int check_in_open_slot(
+        self, Command command, const Slice* argv, Py_ssize_t argc, NativeCall call
+    ) except -2:
+        """`check` again for a command that it has refused, in case its slot is MIGRATING or IMPORTING.
+
+        The result depends on which keys exist. So the command must be the next to run.
+        """
+        if self.served is None or command.kind != HANDLER or command.is_irregular or not command.has_keys:
+            return REFUSED
+        if not command.min_args <= argc <= command.max_args:
+            return REFUSED
+        if not (self.is_open(command) or self._passes_keys_in_flight(command, argv, argc)):
+            return REFUSED
+        cdef const Slice* keys = argv + command.first_key
+        cdef Py_ssize_t position = 0, span = _key_span(command, argc)
+        cdef int slot = slot_of(keys[0]), step = command.key_step or 1
+        cdef bint has_all_keys = True
+        cdef Place place
+        while position < span:
+            if slot_of(keys[position]) != slot:
+                return REFUSED
+            locate(&call.store.table, keys[position], slot, &place)
+            if place.entry is NULL or is_due(place.entry, call.now_ms):
+                has_all_keys = False
+            position += step
+        if not self._serves_open_slot(command, slot, has_all_keys):
+            return REFUSED
+        if self._permissions is not None and not self._permissions.allows(command, keys, span, step):
+            return REFUSED
+        return slot
+
+    cdef bint _serves_open_slot(self, Command command, int slot, bint has_all_keys) except -1:
+        """The common cases of `route`: a source that still has the keys, and a target that restores one."""
+        cluster = self._context.cluster
+        if cluster is None or self._gates.paused_slots or self._gates.exported_slots:
+            return False
+        view = cluster.view
+        owner = view.slot_owner[slot]
+        if owner is None or not (view.state_ok and view.myself.is_primary):
+            return False
+        if owner is view.myself and slot in view.migrating:
+            return has_all_keys
+        return slot in view.importing and command.key_count == 1 and bool(command.entry.flag_bits & ASKING)
 
     cdef int check_nested(self, Command command, const Slice* argv, Py_ssize_t argc) except -2:
         """`check` within a script or a transaction that runs now. Some gates concern only the outermost."""
@@ -178,3 +249,8 @@ cdef class Checks:
         if level == SERVED_IF_READONLY:
             return not command.is_write and load(self._session, READONLY)
         return level == SERVED or (level == SERVED_FOR_READS and not command.is_write)
+
+
+cdef inline Py_ssize_t _key_span(Command command, Py_ssize_t argc) noexcept:
+    """The number of arguments from a regular command's first key to the end of its keys."""
+    return command.key_count or argc - command.first_key - command.after_keys

@@ -6,29 +6,19 @@ from libc.stdint cimport UINT64_MAX
 from shoal.node.commands.native.call cimport Handler
 from shoal.node.resp.native.buffer cimport slice_of, to_bytes
 
-from shoal.node.commands.native.handlers import HANDLERS
-from shoal.node.commands.spec import Flag
-from shoal.node.server.acl.permissions import needed_access
-from shoal.node.server.acl.selectors import Access
-from shoal.node.server.native import publishing
-from shoal.node.server.state.command_entry import NO_SINGLE_KEY, SUBSCRIPTIONS, UNKNOWN
+from shoal.node.server.native import traits
+from shoal.node.server.state.command_entry import UNKNOWN
 
 cdef extern from *:
     int leading_zeros "__builtin_clzll" (unsigned long long word) noexcept
 
 cdef dict KINDS = {
-    "EVAL": SCRIPT, "EVALSHA": SCRIPT, "FCALL": SCRIPT,
-    "EVAL_RO": SCRIPT, "EVALSHA_RO": SCRIPT, "FCALL_RO": SCRIPT,
-    "MULTI": MULTI, "EXEC": EXEC, "WATCH": WATCH, "UNWATCH": UNWATCH,
-    "INFO": REPORT, "ROLE": REPORT,
-    "WAIT": REPORT, "WAITAOF": REPORT,  # they may also block, and add a GETACK to the replicas' output
+    "handler": HANDLER, "connection": CONNECTION, "report": REPORT, "other": OTHER, "script": SCRIPT,
+    "multi": MULTI, "exec": EXEC, "watch": WATCH, "unwatch": UNWATCH,
 }
 
 cdef enum:
     MAX_NAME_BYTES = 64
-
-# (begin, last, is_range) of the two keys of a command such as LMOVE
-cdef list SOURCE_AND_DESTINATION = [(1, 0, True), (2, 0, True)]
 
 
 @cython.final
@@ -36,46 +26,18 @@ cdef class Command:
     """A `CommandEntry` in C types, with the statistics that have not been added to it yet."""
 
     def __cinit__(self, bytes name not None, entry, int index):
-        spec = entry.spec
         self.name, self.entry, self.index = name, entry, index
-        self.kind = KINDS.get(spec.name, CONNECTION if entry.changes_client else OTHER)
-        if entry.is_direct:
-            self.kind = HANDLER
-        self.first_argument = entry.skip
-        if name != spec.name.partition("|")[0].lower().encode():  # it has been renamed
-            self.kind = OTHER
-        self.min_args, self.max_args, self.may_grow = entry.min_args, entry.max_args, entry.may_grow
-        self.gates, self.is_write = UINT64_MAX, entry.is_write
-        self.is_read, self.changes_data = Flag.READONLY in spec.flags, entry.changes_data
-        self.runs_in_scripts, self.is_subscription = entry.runs_in_scripts, spec.name in SUBSCRIPTIONS
-        self.is_replconf = spec.name == "REPLCONF"
-        self.may_add_job = not (entry.changes_client or spec.name in publishing.HANDLERS)
-        for keys in spec.keys:
-            self.access |= needed_access(keys.use) if keys.used_as is None else Access.BOTH
+        self.kind, self.gates = KINDS[traits.kind_of(name, entry)], UINT64_MAX
+        self.first_argument, self.min_args, self.max_args = entry.skip, entry.min_args, entry.max_args
+        self.may_grow, self.is_write, self.changes_data = entry.may_grow, entry.is_write, entry.changes_data
+        self.runs_in_scripts, self.access = entry.runs_in_scripts, traits.key_access(entry)
+        cdef tuple roles = traits.roles_of(entry)
+        self.is_read, self.is_subscription, self.is_replconf, self.may_add_job = roles
         if self.kind in (HANDLER, CONNECTION, WATCH):  # scripts and EXEC have keys that vary
-            self.has_keys = entry.names_keys
-            self.is_irregular = spec.channels is not None or (self.has_keys and not _locate_keys(self))
-        compiled = HANDLERS.get(spec.name) or publishing.HANDLERS.get(spec.name)
-        if compiled is not None and spec.plug_in is None:
+            self.has_keys, self.is_irregular = entry.names_keys, traits.is_irregular(entry)
+            self.first_key, self.key_step, self.key_count, self.after_keys = <tuple?>traits.key_layout(entry)
+        if (compiled := traits.compiled_handler(entry)) is not None:
             self.run = (<Handler?>compiled).run
-
-
-cdef bint _locate_keys(Command command) except -1:
-    """Describe the positions of the keys, unless they depend on the values of arguments."""
-    entry, keys = command.entry, command.entry.key_slice
-    if [(spec.begin, spec.last, spec.is_range) for spec in entry.spec.keys] == SOURCE_AND_DESTINATION:
-        layout = 1, 1, 2, 0
-    elif entry.key_position != NO_SINGLE_KEY:
-        layout = entry.key_position, 0, 1, 0
-    elif keys is not None:
-        layout = keys.start, keys.step, 0, -(keys.stop or 0)
-    else:
-        return False
-    first, step, count, after = layout
-    if not 0 < first <= command.min_args - max(count, 1) - after:  # a key is optional
-        return False
-    command.first_key, command.key_step, command.key_count, command.after_keys = first, step, count, after
-    return True
 
 
 @cython.final
@@ -98,9 +60,12 @@ cdef class Commands:
 
     cdef Command resolve(self, Command command, const Slice* argv, Py_ssize_t argc):
         """For a container, find the subcommand if this dispatcher runs it."""
-        if argc < 2 or argv[1].size > MAX_NAME_BYTES:
+        if argc < 2:
             return command
-        return command.subcommands.get(to_bytes(argv[1]).lower(), command)
+        for name, subcommand in command.subcommands.items():  # a lookup would need two new objects
+            if _is_name(argv[1], slice_of(<bytes>name)):
+                return <Command>subcommand
+        return command
 
     cdef Command _add(self, bytes name):
         if name not in self._entries and name not in self._subcommands:

@@ -63,6 +63,7 @@ cdef class NativeDispatcher:
     cdef Command peek(self, const Share* share)
     cdef bint identify(self, Request* request) except -1
     cdef bint allows(self, Request* request, Nesting nesting) except -1
+    cdef bint _allows_in_open_slot(self, Request* request) except -1
     cdef bint is_over_limit(self) noexcept
     cdef bint is_due(self, Slice key) noexcept
     cdef void prefetch(self, const Request* requests, int count) noexcept

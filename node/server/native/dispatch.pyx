@@ -58,7 +58,7 @@ cdef class NativeDispatcher:
         self._outgoing, self._runner = context.outgoing, runner
         self._tracking, self._ready_keys = runner.replies.tracking, runner.ready_keys
         self._table, self.commands = table, Commands(table, context.statistics)
-        self.checks = Checks(context.gates, acl, self.commands)
+        self.checks = Checks(context, acl, self.commands)
         self.timing = Timing(runner.timer, self.commands)
         self.call, self.writes, self.errors = NativeCall(), Writes(runner.propagation), []
         self._waiters = Waiters(runner, self.call, self.commands, self.checks, self.timing, self.writes)
@@ -154,6 +154,13 @@ cdef class NativeDispatcher:
             prefetch_memory(self.timing.meter.rows + request.slot)
         return request.slot != REFUSED
 
+    cdef bint _allows_in_open_slot(self, Request* request) except -1:
+        """`allows` for a refused request that no other precedes, because that one could delete its keys."""
+        cdef Command command = <Command>request.command
+        request.slot = self.checks.check_in_open_slot(command, request.argv, request.argc, self.call)
+        request.spans_slots = False
+        return request.slot != REFUSED
+
     cdef bint is_over_limit(self) noexcept:
         """If so, Python evicts keys before it runs a command that may add data."""
         return self.call.is_over_limit() and not self._is_replay
@@ -203,7 +210,7 @@ cdef class NativeDispatcher:
                 break
             if not self.identify(request) or not _joins_batch(request, count):
                 break
-            if not self.allows(request, OUTERMOST):
+            if not (self.allows(request, OUTERMOST) or (count == 0 and self._allows_in_open_slot(request))):
                 break
             count, used = count + 1, used + request.argc
             if is_kind(request, CONNECTION):

@@ -71,6 +71,7 @@ class AofState:
         self.base_size = 0
         """The total size of the files after the last rewrite."""
         self.unwritten_bytes = 0
+        """Bytes that were passed to the AOF, but are not in the file yet."""
         self.appended = self.synced = 0
         """Bytes passed to the AOF since startup, and how many of them are fsynced."""
         self.synced_offset = 0
@@ -85,8 +86,10 @@ class AofState:
         """Set by DEBUG AOF-FLUSH-SLEEP."""
 
     def _update_flags(self) -> None:
+        """Copy the `FlagInput` fields to the gates, where commands check them. Each assignment calls this."""
         gates = self._context.gates
-        gates.is_aof_recording, gates.aof_error = self.is_recording, self.error
+        gates.is_aof_recording = self.is_recording
+        gates.aof_error = self.error
 
     def reset(self) -> None:
         """Reset the counters, for CONFIG RESETSTAT."""
@@ -114,9 +117,13 @@ class AofState:
         self.record(AofMode.WAITING, recording=False)
 
     def mark_synced(self, appended: int, offset: int) -> None:
-        """Record an fsync, and wake the WAITAOF clients that it satisfies."""
+        """Record an fsync, and wake the WAITAOF clients that it satisfies.
+
+        It covers the first `appended` bytes, which correspond to the replication offset `offset`.
+        """
         if self.is_whole and (appended, offset) != (self.synced, self.synced_offset):
-            self.synced, self.synced_offset = appended, offset
+            self.synced = appended
+            self.synced_offset = offset
             end_waits(self._blocked)
 
     @property

@@ -19,6 +19,7 @@ class Loading:
     """The progress of loading the dataset."""
 
     since: int
+    """In Unix seconds."""
     total_bytes: int
     loaded_bytes: int = 0
 
@@ -38,7 +39,7 @@ class AfterFlushAll(KeyObserver):
 
 @dataclass(slots=True)
 class RdbState:
-    """For LASTSAVE, INFO and the save points."""
+    """The state of saves and of loading, for LASTSAVE, INFO and the save points."""
 
     _context: ServerContext
     last_save_time: int = 0
@@ -46,6 +47,7 @@ class RdbState:
     saved_at: int = 0
     """The same time on the steady clock, in seconds. Save points use this one."""
     last_save_seconds: int = -1
+    """The duration of the last save, or -1 before the first."""
     last_save_copied: int = 0
     """Bytes that the last successful save wrote early, because their keys were about to change."""
     saves: int = 0
@@ -55,7 +57,7 @@ class RdbState:
     """The number of expired keys dropped at startup."""
     loading: Loading | None = None
     in_progress_since: int | None = None
-    """Seconds of the steady clock."""
+    """When the running save began, in seconds of the steady clock."""
     save_scheduled: bool = False
     """Whether a BGSAVE is waiting, for example for an AOF rewrite."""
     changes_saved: int = 0
@@ -73,6 +75,7 @@ class RdbState:
         return not gates.loading and not gates.is_script_suspended
 
     def begin_loading(self, total_bytes: int = 0) -> None:
+        """Answer clients with LOADING until `end_loading`, and start counting the progress."""
         self._context.gates.loading = True
         self.loading = Loading(self._context.keyspace.now_ms // 1000, total_bytes)
 
@@ -86,7 +89,8 @@ class RdbState:
 
     def mark_saved(self, keyspace: Keyspace) -> None:
         """Set the time of the last save to now."""
-        self.last_save_time, self.saved_at = keyspace.now_ms // 1000, keyspace.steady_ms // 1000
+        self.last_save_time = keyspace.now_ms // 1000
+        self.saved_at = keyspace.steady_ms // 1000
 
     def is_due(self, rules: tuple[tuple[int, int], ...], changes: int, now: int) -> bool:
         """Whether one of the save points, each given as (seconds, changes), is reached."""

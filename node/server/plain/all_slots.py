@@ -26,6 +26,10 @@ def operation_for_all_slots(routes: Routes, argv: Arguments, merge: Merge, *, is
     results: list[bytes] = []
 
     def next_round(replies: list[bytes]) -> list[Request]:
+        """Record which slots the replies have covered, and return a request to each shard for the rest.
+
+        An error ends the operation.
+        """
         nonlocal missing
         for reply in replies:
             if merges.is_error(reply):

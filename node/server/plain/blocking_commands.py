@@ -65,6 +65,7 @@ def wait_for_replicas(client: PlainClient, entry: CommandEntry, argv: Arguments)
     client.waited_for = incarnations
 
     def merge(replies: list[bytes]) -> bytes:
+        """Return the least of the counts, or zeros if a primary's incarnation has ended meanwhile."""
         is_in_doubt = any(each.is_over for each in incarnations)
         return nothing if is_in_doubt else merges.unless_failed(least, is_write=False)(replies)
 

@@ -200,6 +200,7 @@ class PlainClient(ClientPipeline):
             self._send(request, self._upstream_for(request, node))
 
     def _upstream_for(self, request: Request, node: Node) -> Upstream:
+        """Return the upstream to a node from the operation's own set, or else from the client's default."""
         operation = _operation_of(request)
         chosen = None if operation is None else operation.upstreams
         return self.forwarding.pool.upstream_to(node, chosen or self.upstreams.default)
@@ -329,6 +330,7 @@ class PlainClient(ClientPipeline):
 
     @property
     def is_waiting(self) -> bool:
+        """Whether the client has unanswered requests, or is paused."""
         return bool(self.requests) or self.is_paused
 
     @property
@@ -379,6 +381,7 @@ class PlainClient(ClientPipeline):
         return not refusal.is_skipped or self._backoff.is_delaying(self.requests[0])
 
     def _schedule_retry(self) -> None:
+        """Set the timer for `retry`, after the backoff delay of the first request."""
         due_ms = self._backoff.next_attempt_ms(self.requests[0], self.request_bytes)
         self.forwarding.call_at(due_ms, self.retry)
 
@@ -577,4 +580,5 @@ def _operation_of(request: Request) -> Operation | None:
 
 
 def _fallback_of(request: Request) -> bytes | None:
+    """Return the reply that a request gets if its upstream cannot run it, or None if it may be rerouted."""
     return None if (operation := _operation_of(request)) is None else operation.fallback

@@ -19,6 +19,7 @@ _NO_SESSION_STATE = SessionState(database=-1, resp=0, no_touch=False, user=())
 
 
 def session_state_of(session: Session) -> SessionState:
+    """Return the state that an upstream needs to act for this client, with its user's present rules."""
     user = (session.user.name, *describe_permissions(session.user))
     return SessionState(session.db.index, session.resp, session.no_touch, user)
 

@@ -48,6 +48,7 @@ def _guarded(merge: Merge, replies: list[bytes]) -> bytes:
 
 
 def _number(value: bytes) -> int:
+    """Return the value of an encoded RESP integer."""
     return int(value[1:])
 
 

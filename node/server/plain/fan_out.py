@@ -74,9 +74,11 @@ class NodeRequest(ClientPipeline):
         upstream.send(request)
 
     def part_answered(self, request: Request) -> None:
+        """Pass the node's reply to `on_end`."""
         self._on_end(request.reply)
 
     def request_refused(self, request: Request, refusal: Refusal) -> None:
+        """Call `on_end` with the error if the refusal is final, and otherwise with None."""
         self.requests.clear()
         self._on_end(b"-%b\r\n" % refusal.error if refusal.is_final else None)
 
@@ -169,6 +171,7 @@ class FanOut:
 
     @property
     def _timeout_ms(self) -> int:
+        """How long the fan-out waits. Unless it is best-effort, a silent node has failed by then."""
         if self._is_best_effort:
             return BEST_EFFORT_MS
         return 2 * self._forwarding.context.config.cluster_node_timeout + GRACE_MS

@@ -21,6 +21,8 @@ _MIN_HANG_MS = 2000
 
 
 class Forwarding:
+    """The state that a proxy's clients share. It follows the cluster's topology and runs their timers."""
+
     def __init__(
         self, context: ServerContext, blocked: BlockedClients, default_user: User, table: CommandTable
     ) -> None:

@@ -55,6 +55,8 @@ class _Totals(FanOut):
 
 
 class ClusterInfo:
+    """Runs INFO for the clients of a proxy. It keeps the latest fan-out, which others may share."""
+
     def __init__(self, upstreams: UpstreamSet) -> None:
         self._upstreams = upstreams
         self._latest: _Totals | None = None

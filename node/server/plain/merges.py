@@ -77,6 +77,7 @@ def first(replies: list[bytes]) -> bytes:
 
 
 def _integers(combine: Callable[[list[int]], int]) -> Merge:
+    """Return a merge that applies `combine` to integer replies."""
     return lambda replies: b":%d\r\n" % combine([int(reply[1:]) for reply in replies])
 
 

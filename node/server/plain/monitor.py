@@ -22,6 +22,8 @@ from shoal.node.server.plain.upstream import Upstream
 
 
 class Monitor:
+    """One proxy client's MONITOR, with an upstream to each other node."""
+
     def __init__(self, client: PlainClient, monitors: Monitors) -> None:
         self._client = client
         self._monitors = monitors
@@ -68,6 +70,7 @@ class Monitor:
             forwarding.call_at(self._client.session.steady_ms + BEST_EFFORT_MS, self._check_members)
 
     def _fail(self) -> None:
+        """Disconnect the client because it may have missed commands, unless MONITOR is not on."""
         if self._is_on:
             self._client.disconnect("it may have missed commands")
 

@@ -27,6 +27,8 @@ from shoal.node.server.state.session import Session
 
 
 class NodeCommands:
+    """The proxy's handlers for the commands that it fans out to nodes, instead of routing them by slot."""
+
     def __init__(self, forwarding: Forwarding, runner: CommandRunner) -> None:
         self._forwarding = forwarding
         self._runner = runner
@@ -80,6 +82,7 @@ class NodeCommands:
         )
 
         def learn() -> None:
+            """Remember the body that any node has returned, and go on."""
             for reply in fan_out.replies.values():
                 if not merges.is_error(reply):
                     self._forwarding.scripts.keep(merges.text(reply))
@@ -101,6 +104,7 @@ class NodeCommands:
         )
 
         def finish() -> None:
+            """Run the command on this node too, and reply with the merged results."""
             own = encode(self._runner.run(session, entry, argv), session.resp)
             merge = merge_of(entry, argv, session.rng)
             client.answer(fan_out.failure or merge([own, *fan_out.replies.values()]))
@@ -120,6 +124,7 @@ class NodeCommands:
         )
 
         def finish() -> None:
+            """Reply with what the target's proxy has said, or unblock the upstreams that it has named."""
             reply = next((each for each in fan_out.replies.values() if each != b":0\r\n"), None)
             if reply is None or not reply.startswith(b"*"):
                 client.answer(reply or fan_out.failure or b":0\r\n")
@@ -159,7 +164,11 @@ def _answer(
 
 
 def _unblock_upstreams(client: PlainClient, waits: list[list[bytes]], how: bytes) -> None:
-    """Unblock upstreams on their primaries. Each of `waits` is a node id, a run id and a client id."""
+    """Send PLAIN-UNBLOCK to each primary on which the target of CLIENT UNBLOCK waits, and reply to `client`.
+
+    Each of `waits` is a primary's node id, its run id, and its client id for the blocked upstream. The run id
+    keeps a primary that has restarted from unblocking another client with the same id.
+    """
     remote_ids = {node_id.decode(): remote_id for node_id, *remote_id in waits}
     nodes = [node for node in members(client.forwarding) if node.id in remote_ids and not node.is_failing]
     if not nodes:
@@ -176,12 +185,13 @@ def _unblock_upstreams(client: PlainClient, waits: list[list[bytes]], how: bytes
 
 
 def count_shard_subscribers(client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
-    """PUBSUB SHARDNUMSUB asks where the client's SPUBLISH would go."""
+    """Run PUBSUB SHARDNUMSUB: ask for each channel where the client's SPUBLISH would go."""
     by_slot: dict[int, list[bytes]] = defaultdict(list)
     for channel in argv[2:]:
         by_slot[key_slot(channel) if client.is_sharded else client.database_slot].append(channel)
 
     def merge(replies: list[bytes]) -> bytes:
+        """Return each channel and its count, in the order in which the client has named them."""
         found = {merges.text(pair[0]): pair for reply in replies for pair in merges.pairs(reply)}
         return merges.array([value for channel in argv[2:] for value in found[bytes(channel)]])
 

@@ -158,7 +158,7 @@ class ClientPipeline:
 
         ANY_SLOT stands for a request that must run alone.
         """
-        # For the fast path of the compiled fast path
+        # For the compiled fast path
         self.fast_path_upstreams: dict[object, UpstreamPipeline] | None = None
         """The default upstreams, by primary. None while the fast path is disabled."""
         self.database_slot = -1
@@ -171,6 +171,7 @@ class ClientPipeline:
         return len(self.requests) >= self.window or self.request_bytes >= MAX_REQUEST_BYTES
 
     def add(self, request: Request) -> None:
+        """Append a request to the client's queue. This does not send it."""
         request.client = self
         self._append(request)
         self.request_bytes += len(request.data)
@@ -239,6 +240,7 @@ class UpstreamPipeline:
             output.send_unchecked(self.session, self._outgoing, request.data)
 
     def write(self, data: bytes) -> None:
+        """Queue bytes on the connection, without adding a request that awaits a reply."""
         output.send_unchecked(self.session, self._outgoing, data)
 
     def receive(self, data: bytes) -> bool:

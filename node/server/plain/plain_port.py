@@ -247,9 +247,11 @@ class PlainPort:
             tracking.reset(client)
         reply = runner.run(session, entry, argv)
         if session.blocked is not None:
-            session.blocked.argv = argv
+            session.blocked.argv = argv  # the runner needs the command again when the wait ends
         runner.finish(session, entry, argv, reply)
-        if name in ("SELECT", "HELLO"):  # the session reports all other changes
+        # Another database or protocol needs other upstreams. After any other change, such as a new user, the
+        # session calls `session_changed` itself.
+        if name in ("SELECT", "HELLO"):
             client.session_changed()
 
     def _queue(self, client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
@@ -389,6 +391,7 @@ def _end_pop(client: PlainClient, request: Request, replies: list[bytes]) -> byt
 def _send_to_each(
     client: PlainClient, slots: list[int], entry: CommandEntry, argv: Arguments, merge: Merge
 ) -> None:
+    """Send a command unchanged to the owner of each of these slots, and merge their replies."""
     data = encode_command(argv)
     upstreams = client.upstreams.dedicated if command_traits.needs_dedicated_upstream(entry) else None
     requests = [Request(data, slot, command_traits.may_write(entry)) for slot in slots]

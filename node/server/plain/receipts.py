@@ -19,6 +19,8 @@ from shoal.node.server.state.session import Session
 
 
 class Receipts:
+    """One client's pops that have no receipt yet, and the receipts that are due on its upstreams."""
+
     def __init__(self, session: Session) -> None:
         self._session = session
         self._open: deque[Upstream] = deque()

@@ -26,6 +26,8 @@ Subscription = tuple[Kind, bytes]
 
 
 class RemoteSubscriptions:
+    """One client's best-effort subscriptions on the other shards. `on_push` gets their messages."""
+
     def __init__(self, client: PlainClient, on_push: Callable[[Upstream, bytes], None]) -> None:
         self._client = client
         self._forwarding = client.forwarding
@@ -118,6 +120,7 @@ class RemoteSubscriptions:
         return {node: database for node, database in origins.items() if node is not None and node is not main}
 
     def _upstream_to(self, node: Node, database: int) -> Upstream:
+        """Return the upstream for subscriptions on a node in a database, and open it if there is none."""
         if database not in self._upstream_sets:
             upstreams = UpstreamSet(SessionState(database, resp=3, no_touch=False, user=ALL_PERMISSIONS))
             upstreams.on_push = self._on_push
@@ -150,6 +153,7 @@ class RemoteSubscriptions:
         return encode_commands([renamed(config, kind.value + verb, name), renamed(config, b"PING")])
 
     def _upstream_closed(self, upstream: Upstream) -> None:
+        """Forget a closed upstream, and subscribe again later if it had subscriptions."""
         if self._subscribed.pop(upstream, None):
             self._follow_later()
 

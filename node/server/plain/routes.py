@@ -15,7 +15,10 @@ def first_slot(slots: int) -> int:
 
 
 class Routes:
-    """A copy of the view, so that routes change only in `update`, and not between any two commands."""
+    """Each slot's primary, copied from the cluster view.
+
+    It is a copy so that routes change only in `update`, and not between any two commands.
+    """
 
     def __init__(self, context: ServerContext) -> None:
         self._context = context

@@ -95,6 +95,7 @@ class Subscriber:
         ]
 
         def confirm(replies: list[bytes]) -> bytes:
+            """Record the new subscriptions and return the client's confirmation, or else the first error."""
             if error := next(filter(merges.is_error, replies), None):
                 for name in places:
                     self._remote.remove((kind, name))
@@ -137,6 +138,7 @@ class Subscriber:
         requests = [self._request(some, 0) for some in by_upstream.values()]
 
         def confirm(_: list[bytes]) -> bytes:
+            """Forget the ended subscriptions, and return the client's confirmation."""
             session = self._client.session
             while self._ending:
                 del self._sources[self._ending.pop()]

@@ -32,6 +32,7 @@ def forward(client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
         _check_possible(client, argv[3:])
 
     def remember(replies: list[bytes]) -> bytes:
+        """Return the primary's reply. If it is no error, apply TRACKING or CACHING to the client too."""
         if not merges.is_error(replies[0]):
             if name == "CLIENT|TRACKING":
                 client.track_on(cast(Upstream, request.upstream) if turns_on else None)

@@ -164,7 +164,7 @@ def outcome_of(replies: bytes) -> bytes:
 
 
 def _split(config: Config, transaction: Transaction, exec_: Arguments) -> Operation:
-    """One transaction for each slot. A command without keys stays with the one before it."""
+    """Split a transaction into one for each slot. A command without keys stays with the one before it."""
     queued: dict[int, list[tuple[CommandEntry, Arguments]]] = defaultdict(list)
     commands = [parts_of(entry, argv) for entry, argv in transaction.queued]
     slot = next(slot for parts in commands for slot in parts.by_slot if slot != ANY_SLOT)

@@ -104,19 +104,19 @@ class UpstreamSession(Session):
         self.parser.restrict(False)
 
     def send_bytes(self, data: bytes) -> None:
-        """No command runs in this session, so nothing is pushed to it."""
+        """Do nothing, because no command runs in this session, and so nothing is pushed to it."""
 
     def close_after_reply(self) -> None:
-        """See `send_bytes`."""
+        """Do nothing; see `send_bytes`."""
 
     def limit_input(self) -> None:
-        """Its input is not parsed."""
+        """Do nothing, because its input is not parsed."""
 
     def begin_suspension(self) -> None:
-        """See `send_bytes`."""
+        """Do nothing; see `send_bytes`."""
 
     def end_suspension(self, reply: Reply) -> None:
-        """See `send_bytes`."""
+        """Do nothing; see `send_bytes`."""
 
 
 class Upstream(UpstreamPipeline):
@@ -258,6 +258,7 @@ class Upstream(UpstreamPipeline):
         return self._permanent_refusal(problem)
 
     def _permanent_refusal(self, problem: str) -> Refusal:
+        """Make a refusal that is not retried. The client gets it as an error that names the node."""
         return Refusal(f"ERR {address_of(self.node)} {problem}".encode(), is_final=True)
 
     def _unreachable(self, reason: str) -> Refusal:

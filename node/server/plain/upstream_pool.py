@@ -82,6 +82,7 @@ class UpstreamPool:
             )
 
     def _forget(self, upstreams: UpstreamSet, upstream: Upstream) -> None:
+        """Remove a closed upstream from the pool and from its set, and call the set's `on_close`."""
         del self.upstreams[upstream]
         del upstreams.by_node[upstream.node]
         upstreams.on_close(upstream)

@@ -22,7 +22,7 @@ from shoal.node.server.writes.replication_stream import ReplicationStream
 
 _ARRAY = ord("*")
 _MAX_CHECKED_BYTES = 1 << 20
-"""The check copies the commands, which is too costly for a large value."""
+"""The limit for `_are_all_plain`. It copies the commands, which is too costly for a large value."""
 
 
 class LinkControl(Protocol):
@@ -51,7 +51,10 @@ class ReplicationApplier:
         link: LinkControl,
         database_index: int,
     ) -> None:
-        self._context, self._replay, self._stream, self._link = context, replay, stream, link
+        self._context = context
+        self._replay = replay
+        self._stream = stream
+        self._link = link
         self.reset(database_index)
 
     def reset(self, database_index: int) -> None:
@@ -60,6 +63,7 @@ class ReplicationApplier:
         self._raw = bytearray()
         """The bytes that have not been forwarded. The cursor's offsets refer to this buffer."""
         self._waiting: deque[Arguments] = deque()
+        """The commands that are parsed and have not run yet."""
         self.cursor = ReplayCursor(
             context,
             self._replay,
@@ -78,7 +82,8 @@ class ReplicationApplier:
         `begun` is the result of `Replay.apply_in_place`, if the caller has run that on the start of `data`.
         Returns whether there were only commands on keys and requests for an acknowledgment.
         """
-        cursor, is_at_boundary = self.cursor, not self._raw
+        cursor = self.cursor
+        is_at_boundary = not self._raw
         self._raw += data
         if IS_COMPILED and is_at_boundary and not cursor.session.parser.error:
             if not self._run_in_place(data, begun):
@@ -95,12 +100,13 @@ class ReplicationApplier:
         """Run the leading commands that need not be parsed first. Returns False if replication stops."""
         cursor = self.cursor
         while (start := cursor.position) < len(data):
-            applied, begun = begun or self._replay.apply_in_place(cursor.session, data, start), None
+            applied = begun or self._replay.apply_in_place(cursor.session, data, start)
+            begun = None
             size, errors, request, request_size = applied
             cursor.position = cursor.committed = start + size
             if errors and self._must_stop_at(errors, [b"EXEC"], start):  # only a transaction has errors
                 return False
-            if request is not None:
+            if request is not None:  # the argument of a REPLCONF GETACK that follows those commands
                 self._link.answer(request)
                 cursor.position = cursor.committed = start + size + request_size
             elif not size:
@@ -108,10 +114,18 @@ class ReplicationApplier:
         return True
 
     def _run_waiting(self) -> None:
-        cursor, waiting, failure = self.cursor, self._waiting, None
+        """Run the parsed commands until a script is suspended, and forward those that took effect.
+
+        Offsets are computed from the arguments. So a command that is not in the plain RESP form drops the
+        link, as a protocol error does.
+        """
+        cursor = self.cursor
+        waiting = self._waiting
+        failure = None
         may_compile = IS_COMPILED and self._are_all_plain()
         while waiting and not cursor.is_suspended:
-            argv, committed = waiting[0], cursor.committed
+            argv = waiting[0]
+            committed = cursor.committed
             if may_compile and (errors := cursor.run_compiled(waiting)) is not None:
                 argv = [b"EXEC"]  # only a transaction has errors
             else:
@@ -132,7 +146,7 @@ class ReplicationApplier:
             self._link.drop(failure)
 
     def _must_stop_at(self, errors: list[CommandError], argv: Sequence[bytes], committed: int) -> bool:
-        """Stop before a write that has failed, and request a full sync. Other errors are only logged.
+        """Stop before a write that has failed, request a full sync, and return True. Other errors are logged.
 
         What goes wrong without the rule: the replica skips the write, but claims an offset that includes it.
         It confirms WAIT, and could win an election with a dataset that was never complete.
@@ -158,14 +172,17 @@ class ReplicationApplier:
         return False
 
     def _are_all_plain(self) -> bool:
-        """Check the spelling of all waiting commands, because compiled handlers run several at a time."""
+        """Whether the waiting commands arrived in the plain RESP form, from which their sizes are computed.
+
+        They are checked together, because compiled handlers run several at a time.
+        """
         raw = self._raw
         return len(raw) <= _MAX_CHECKED_BYTES and raw.startswith(
             encode_commands(self._waiting), self.cursor.position
         )
 
     def _end_batch(self) -> None:
-        """Forward what was applied."""
+        """Pass the committed bytes to the backlog and to our own replicas, and drop them from the buffer."""
         if size := self.cursor.committed:
             applied = bytes(self._raw[:size])
             del self._raw[:size]
@@ -173,6 +190,7 @@ class ReplicationApplier:
             self._stream.forward(applied)
 
     def _script_ended(self, errors: list[CommandError]) -> None:
+        """Go on with the waiting commands after a suspended script, unless it has failed."""
         # All that preceded the script was forwarded when it was suspended.
         if self._must_stop_at(errors, self._replay.suspension.command, committed=0):
             return

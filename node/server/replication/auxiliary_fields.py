@@ -32,7 +32,8 @@ def basic_fields(keyspace: Keyspace) -> dict[bytes, bytes]:
 
 def snapshot_fields(context: ServerContext, stream: ReplicationStream) -> dict[bytes, bytes]:
     """Return the fields for a snapshot taken now. Without a backlog, it has no meaningful position."""
-    fields, history = basic_fields(context.keyspace) | marker_fields(stream.marker), stream.history
+    fields = basic_fields(context.keyspace) | marker_fields(stream.marker)
+    history = stream.history
     fields |= context.pops.snapshot_fields()
     fields |= context.keys_in_doubt.snapshot_fields()
     fields |= provenance_fields(context, history)
@@ -69,7 +70,8 @@ def parse_foreign_imports(fields: Mapping[bytes, bytes]) -> list[Handoff]:
 
 def parse_position(fields: Mapping[bytes, bytes]) -> tuple[str, int, int] | None:
     """Return the replication ID, offset and selected database, or None if they are missing or invalid."""
-    replid, offset = fields.get(b"repl-id", b""), fields.get(b"repl-offset", b"")
+    replid = fields.get(b"repl-id", b"")
+    offset = fields.get(b"repl-offset", b"")
     database = fields.get(b"repl-stream-db", b"0")
     has_numbers = offset.isdigit() and len(offset) < 20 and database.isdigit() and len(database) < 10
     if not (has_numbers and len(replid) == REPLID_SIZE and replid.isalnum()):

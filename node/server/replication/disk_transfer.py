@@ -21,15 +21,17 @@ class DiskTransfer:
 
     def __init__(self, transfer_id: int, history: History) -> None:
         self.id = transfer_id
-        self.replid, self.offset = history.replid, history.offset
+        self.replid = history.replid
+        self.offset = history.offset
         self.replicas: list[Replica] = []
         self._size = 0
         self._sent: dict[Replica, int] = {}
+        """How many bytes of the file each replica has been sent."""
         self._reading: set[Replica] = set()
         """The replicas with a read in progress."""
 
     def accepts(self, replica: Replica) -> bool:
-        """A replica can join if the writes since the snapshot are retained, or if it needs none."""
+        """Whether a replica can join: the writes since the snapshot are retained, or it needs none."""
         if replica.wants_snapshot_only:
             return bool(self.replicas)
         return any(other.next_offset is not None for other in self.replicas)

@@ -4,8 +4,8 @@ A snapshot costs the same for one replica as for five. So replicas wait for each
 (`repl-diskless-sync-delay`) and share one. More can join until the first part is sent.
 
 The slowest replica sets the pace, because its unsent data would have to stay in memory. A replica that reads
-nothing for `repl-timeout` is disconnected, and the others continue. So is one that makes the copies exceed
-their limit.
+nothing for `repl-timeout` is disconnected, and the others continue. So is one that makes the *copies* exceed
+their limit. These are the encoded keys that wait in memory, mostly because they were about to change.
 """
 
 from __future__ import annotations
@@ -21,7 +21,8 @@ from shoal.node.server.state.copy_limit import CopyLimit
 from shoal.node.server.writes.replica import Replica
 from shoal.node.server.writes.replication_stream import ReplicationStream
 
-MIN_BYTES_PER_TURN, MAX_BYTES_PER_TURN = 3 * 1024, 32 * 1024
+MIN_BYTES_PER_TURN = 3 * 1024
+MAX_BYTES_PER_TURN = 32 * 1024
 IDLE_BYTES_PER_TURN = 16 * 1024
 """See `turn_budget`. Encoding 16 KiB of small keys takes half a millisecond in pure Python."""
 
@@ -34,6 +35,7 @@ MAX_PART_BYTES = 128 * 1024
 """A part ends with the slice that reaches this size."""
 
 _ONE_KEY = 1
+"""A budget that any key uses up."""
 
 
 def turn_budget(received: int, quiet_ms: int) -> int:
@@ -51,7 +53,7 @@ def turn_budget(received: int, quiet_ms: int) -> int:
 
 
 class SnapshotOptions(NamedTuple):
-    """Replicas can share a snapshot only if they need the same options."""
+    """The contents and the format of a snapshot. Replicas can share one only if they need the same."""
 
     with_data: bool
     with_functions: bool
@@ -64,7 +66,8 @@ class DisklessTransfer:
 
     def __init__(self, context: ServerContext, stream: ReplicationStream, options: SnapshotOptions) -> None:
         self.options = options
-        self.replid, self.offset = stream.history.replid, stream.history.offset
+        self.replid = stream.history.replid
+        self.offset = stream.history.offset
         self.replicas: list[Replica] = []
         self.can_be_joined = True
         end_mark = context.rng.randbytes(20).hex().encode()
@@ -81,6 +84,7 @@ class DisklessTransfer:
         self._unsent = deque([b"$EOF:%b\r\n" % end_mark])
         self._unsent_bytes = len(self._unsent[0])
         self._paced_until_us: int | None = None
+        """With `rdb-key-save-delay`, the time on the steady clock up to which keys have been allowed."""
         self._keys_allowed = 0
         """With `rdb-key-save-delay`, the number of keys that may be written by `_paced_until_us`."""
         self._sent_bytes = 0
@@ -94,7 +98,10 @@ class DisklessTransfer:
         return in_output + self._unsent_bytes + PART_BYTES * len(self._unsent) + self._encoder.held_bytes
 
     def over_limit(self) -> dict[Replica, str]:
-        """The replicas to give up because of the copies, with the reason. Those that are behind go first."""
+        """Return the replicas to disconnect because the copies exceed their limit, each with the reason.
+
+        These are the replicas whose output is full, or all of them if none is.
+        """
         in_output = max((replica.session.out_bytes for replica in self.replicas), default=0)
         reason = self._limit.check(self.held_bytes, self._sent_bytes - in_output)
         if reason is None:
@@ -109,7 +116,7 @@ class DisklessTransfer:
     def advance(self, steady_ms: int, budget: int, key_delay_us: int) -> bool:
         """Encode and send the next part if all replicas have room. Returns True after the last part."""
         if not self.can_advance:
-            self._encode(0)
+            self._encode(0)  # only collect the keys that were written early
             return False
         if key_delay_us > 0 and not self._encoder.done:
             part = self._next_paced_part(steady_ms, key_delay_us)
@@ -152,7 +159,8 @@ class DisklessTransfer:
         self._encode(budget if self._unsent_bytes < MAX_PART_BYTES else 0)
         if self._unsent_bytes < min_bytes and not self._encoder.done:
             return b""
-        part, size = [], 0
+        part = []
+        size = 0
         while self._unsent and size < MAX_PART_BYTES:
             part.append(self._unsent.popleft())
             size += len(part[-1])
@@ -166,7 +174,8 @@ class DisklessTransfer:
         """
         encoder = self._encoder
         if self._paced_until_us is None:
-            self._paced_until_us, self._keys_allowed = steady_ms * 1000, encoder.keys_written
+            self._paced_until_us = steady_ms * 1000
+            self._keys_allowed = encoder.keys_written
         due = (steady_ms * 1000 - self._paced_until_us) // delay_us
         self._paced_until_us += due * delay_us
         self._keys_allowed += due

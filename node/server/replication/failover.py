@@ -17,7 +17,7 @@ Address = tuple[str, int]
 
 
 class FailoverState(Enum):
-    """The values are the states that INFO reports."""
+    """The stage of a FAILOVER. The values are the states that INFO reports."""
 
     NONE = "no-failover"
     WAITING = "waiting-for-sync"
@@ -46,8 +46,11 @@ class CoordinatedFailover:
         follow_primary: Callable[[str, int], None],
         become_primary: Callable[[], None],
     ) -> None:
-        self._context, self._stream, self._blocked = context, stream, blocked
-        self._follow_primary, self._become_primary = follow_primary, become_primary
+        self._context = context
+        self._stream = stream
+        self._blocked = blocked
+        self._follow_primary = follow_primary
+        self._become_primary = become_primary
         self.state = FailoverState.NONE
         self._target: Address | None = None
         self._deadline_ms: int | None = None
@@ -55,7 +58,9 @@ class CoordinatedFailover:
 
     def begin(self, target: Address | None, timeout_ms: int | None, *, force: bool) -> None:
         """Pause writes and wait for `target`, or any replica, to catch up."""
-        self.state, self._target, self._force = FailoverState.WAITING, target, force
+        self.state = FailoverState.WAITING
+        self._target = target
+        self._force = force
         self._deadline_ms = None if timeout_ms is None else self._context.keyspace.steady_ms + timeout_ms
         self._context.gates.pause.failover_until_ms = UNTIL_IT_ENDS
         self._notice(f"FAILOVER requested to {_format(target)}." if target else "FAILOVER requested.")
@@ -70,7 +75,7 @@ class CoordinatedFailover:
             raise CommandError("ERR FAILOVER target replica is not online.")
 
     def tick(self) -> None:
-        """Hand over if a replica has caught up. Also called after each acknowledgment."""
+        """Hand over if a replica has caught up, and enforce the timeout. Also runs after each ACK."""
         if self.state is not FailoverState.WAITING:
             return
         if self._deadline_ms is not None and self._context.keyspace.steady_ms >= self._deadline_ms:
@@ -81,8 +86,9 @@ class CoordinatedFailover:
                 self.abort("Replica never caught up before timeout")
             return
         if self._context.gates.migrating_keys:
-            return  # MIGRATE has yet to delete them
-        replicas, offset = self._stream.attached, self._stream.history.offset
+            return  # MIGRATE has yet to delete the keys that it is sending
+        replicas = self._stream.attached
+        offset = self._stream.history.offset
         candidates = replicas if self._target is None else [self._find(self._target)]
         for replica in candidates:
             if replica is not None and replica.has_applied(offset):
@@ -96,16 +102,18 @@ class CoordinatedFailover:
         return next((replica for replica in replicas if (replica.host, replica.port) == target), None)
 
     def _hand_over(self, target: Address) -> None:
-        self.state, self._target = FailoverState.IN_PROGRESS, target
+        """Become the target's replica. In this state, the link's PSYNC asks it to take over."""
+        self.state = FailoverState.IN_PROGRESS
+        self._target = target
         self._follow_primary(*target)
 
     def agreed(self) -> None:
-        """The target accepted PSYNC, so it is the primary now."""
+        """End the failover, because the target has accepted PSYNC and so is the primary now."""
         if self.state is FailoverState.IN_PROGRESS:
             self._end()
 
     def refused(self) -> None:
-        """The target answered PSYNC with an error."""
+        """Abort the failover, because the target has answered PSYNC with an error."""
         if self.state is FailoverState.IN_PROGRESS:
             self.abort("Failover target rejected psync request")
 
@@ -118,7 +126,9 @@ class CoordinatedFailover:
         self._end()
 
     def _end(self) -> None:
-        self.state, self._target = FailoverState.NONE, None
+        """Forget the failover, and unpause writes."""
+        self.state = FailoverState.NONE
+        self._target = None
         self._context.gates.pause.failover_until_ms = 0
         self._blocked.resume_paused()
 

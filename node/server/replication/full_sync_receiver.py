@@ -41,9 +41,14 @@ class FullSyncReceiver:
         positions: Positions,
         on_full_sync: Callable[[Mapping[bytes, bytes]], None],
     ) -> None:
-        self._replid, self._offset = replid, offset
-        self._context, self._stream, self._psync_server = context, stream, psync_server
-        self._rdb, self._aof, self._on_full_sync = rdb, aof, on_full_sync
+        self._replid = replid
+        self._offset = offset
+        self._context = context
+        self._stream = stream
+        self._psync_server = psync_server
+        self._rdb = rdb
+        self._aof = aof
+        self._on_full_sync = on_full_sync
         self._last_copy = last_copy
         self._positions = positions
         self._keyspace = context.keyspace.empty_copy()
@@ -62,7 +67,7 @@ class FullSyncReceiver:
         self.loader.feed(data)
 
     def _close_gates(self) -> None:
-        """Only `repl-diskless-load swapdb` restricts clients during the load.
+        """Restrict clients during the load, but only with `repl-diskless-load swapdb`.
 
         With it, the old dataset is served only if it has the same replication ID, and the role cannot change.
         """
@@ -80,7 +85,7 @@ class FullSyncReceiver:
         return Snapshot(self._replid, self._offset, self.loader.auxiliary)
 
     def must_wait(self) -> bool:
-        """Whether the old dataset must be saved aside before `install`."""
+        """Whether the old dataset must be saved aside before `install`. If so, this starts that save."""
         return self.loader.reader.finished and self._last_copy.holds_back(self._snapshot, len(self._keyspace))
 
     def install(self) -> int:
@@ -88,7 +93,8 @@ class FullSyncReceiver:
 
         Returns the database in which the replication stream continues.
         """
-        context, auxiliary = self._context, self.loader.auxiliary
+        context = self._context
+        auxiliary = self.loader.auxiliary
         if not self.loader.reader.finished:
             raise RdbError("it ends too early")
         database = auxiliary.get(b"repl-stream-db", b"")
@@ -117,6 +123,7 @@ class FullSyncReceiver:
         self._open_gates()
 
     def _open_gates(self) -> None:
+        """Lift the restrictions of `_close_gates`."""
         self._context.gates.async_loading = False
         if self.blocks_clients:
             self.blocks_clients = False

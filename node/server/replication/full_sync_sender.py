@@ -34,7 +34,10 @@ class FullSyncSender:
     def __init__(
         self, context: ServerContext, stream: ReplicationStream, rdb: RdbState, aof: AofState
     ) -> None:
-        self._context, self._stream, self._rdb, self._aof = context, stream, rdb, aof
+        self._context = context
+        self._stream = stream
+        self._rdb = rdb
+        self._aof = aof
         self._transfer_of: dict[Replica, DisklessTransfer | DiskTransfer] = {}
         self._claims: WeakKeyDictionary[DisklessTransfer | DiskTransfer, tuple[int, int]] = (
             WeakKeyDictionary()
@@ -44,11 +47,15 @@ class FullSyncSender:
         self.diskless: list[DisklessTransfer] = []
         self._diskless_queues: dict[SnapshotOptions, list[Replica]] = {}
         self._queued_since_ms: dict[SnapshotOptions, int] = {}
-        self._input_bytes = self._last_input_ms = 0
+        """When the first replica entered each of these queues."""
+        self._input_bytes = 0
+        """The server's total input when the diskless transfers last advanced."""
+        self._last_input_ms = 0
 
         self.from_disk: list[DiskTransfer] = []
         """The transfers whose file is complete."""
         self._saving: DiskTransfer | None = None
+        """The transfer whose file is being written."""
         self._disk_queue: list[Replica] = []
         self._transfer_ids = count(1)
 
@@ -61,7 +68,10 @@ class FullSyncSender:
             self._request_diskless(replica, steady_ms)
 
     def _uses_disk(self, replica: Replica) -> bool:
-        """A filtered snapshot is always diskless: in the RDB file, it would pass for the whole dataset."""
+        """Whether the replica gets its snapshot through the RDB file.
+
+        A filtered snapshot is always diskless: in the RDB file, it would pass for the whole dataset.
+        """
         if replica.knows_end_mark and (self._context.config.repl_diskless_sync or self._has_disk_fault):
             return False
         return replica.wants_everything and self._can_read_file(replica)
@@ -73,20 +83,25 @@ class FullSyncSender:
         return context.disk_watch.is_hung or self._aof.error is not None or not context.gates.last_save_ok
 
     def _can_read_file(self, replica: Replica) -> bool:
+        """Whether the replica can read our RDB file. Redis and Valkey differ only if hash fields expire."""
         keyspace = self._context.keyspace
         is_compatible = replica.reads_redis_8 or self._needs_valkey_form(replica) == keyspace.saves_for_valkey
         return is_compatible or not has_expiring_fields(keyspace)
 
     def _needs_valkey_form(self, replica: Replica) -> bool:
-        """A backup tool such as `redis-cli --rdb` gets the format of this node's own files."""
+        """Whether the replica needs Valkey's encoding of expiring hash fields.
+
+        A backup tool such as `redis-cli --rdb` gets the format of this node's own files.
+        """
         if replica.wants_snapshot_only:
             return self._context.keyspace.saves_for_valkey
         return replica.needs_valkey_form
 
     def _needs_padding(self, replica: Replica) -> bool:
-        """Redis announces no version, so it gets the form of this node's own files, as backup tools do.
+        """Whether the replica needs the older, padded form of the listpacks in streams.
 
-        So does a Shoal that reads both, which lets it share a snapshot. An older one reads only minimal ones.
+        Redis announces no version, so it gets the form of this node's own files, as backup tools do. So does
+        a Shoal that reads both, which lets it share a snapshot. An older Shoal reads only unpadded ones.
         """
         is_redis = not (replica.valkey_version or replica.reads_redis_8)
         if is_redis or replica.reads_both_listpacks or replica.wants_snapshot_only:
@@ -130,6 +145,7 @@ class FullSyncSender:
     # --- diskless ----------------------------------------------------------------------------------
 
     def _request_diskless(self, replica: Replica, steady_ms: int) -> None:
+        """Add a replica to a diskless transfer that has sent nothing yet, or else to the queue for one."""
         options = SnapshotOptions(
             replica.wants_data,
             replica.wants_functions,
@@ -142,7 +158,8 @@ class FullSyncSender:
                 self._join(transfer, replica)
                 return
         if options not in self._diskless_queues:
-            self._diskless_queues[options], self._queued_since_ms[options] = [], steady_ms
+            self._diskless_queues[options] = []
+            self._queued_since_ms[options] = steady_ms
         self._diskless_queues[options].append(replica)
         if self._is_due(options, steady_ms):
             self._begin_diskless(options)
@@ -150,6 +167,7 @@ class FullSyncSender:
             self._notice("Delay next BGSAVE for diskless SYNC")
 
     def _is_due(self, options: SnapshotOptions, steady_ms: int) -> bool:
+        """Whether to start the snapshot for this queue now, instead of waiting for more replicas."""
         config = self._context.config
         return self._rdb.can_snapshot and (
             not config.repl_diskless_sync
@@ -168,6 +186,7 @@ class FullSyncSender:
         return is_short and any(replica.term is not None for replica in queue)
 
     def _begin_diskless(self, options: SnapshotOptions) -> None:
+        """Start a snapshot for all replicas in the queue with these options."""
         context = self._context
         self._stream.force_select()
         self._notice("Starting BGSAVE for SYNC with target: replicas sockets")
@@ -179,8 +198,10 @@ class FullSyncSender:
         self._notice(f"Background RDB transfer started by pid {context.host.facts().process_id}")
 
     def _advance_diskless(self, steady_ms: int) -> None:
+        """Give each diskless transfer this turn's budget, and finish those that are complete."""
         input_bytes = self._context.statistics.input_bytes
-        received, self._input_bytes = input_bytes - self._input_bytes, input_bytes
+        received = input_bytes - self._input_bytes
+        self._input_bytes = input_bytes
         if received:
             self._last_input_ms = steady_ms
         budget = turn_budget(received, steady_ms - self._last_input_ms)
@@ -193,7 +214,7 @@ class FullSyncSender:
                     self._finish(replica, ends_in_mark=True)
 
     def abort_diskless(self) -> None:
-        """After FLUSHALL, the running transfers are useless. Their replicas will reconnect."""
+        """Disconnect the replicas of all diskless transfers, which FLUSHALL has made useless."""
         for transfer in list(self.diskless):
             for replica in list(transfer.replicas):
                 self.disconnect(replica)
@@ -201,6 +222,7 @@ class FullSyncSender:
     # --- from disk: the runtime's `DiskSyncIo` calls the public methods ------------------------------
 
     def _request_from_disk(self, replica: Replica) -> None:
+        """Add a replica to the running save if it can share it, or else to the queue for the next."""
         if self._saving is not None and self._saving.accepts(replica) and self._has_all_imports(self._saving):
             self._notice("Waiting for end of BGSAVE for SYNC")
             self._join(self._saving, replica)
@@ -226,12 +248,14 @@ class FullSyncSender:
         self._notice("Starting BGSAVE for SYNC with target: disk")
         self._stream.force_select()
         transfer = self._saving = DiskTransfer(next(self._transfer_ids), self._stream.history)
-        queue, self._disk_queue = self._disk_queue, []
+        queue = self._disk_queue
+        self._disk_queue = []
         for replica in queue:
             self._join(transfer, replica)
         return transfer
 
     def save_failed(self, transfer: DiskTransfer, reason: str) -> None:
+        """Disconnect the replicas of a transfer whose file could not be written."""
         if transfer is self._saving:
             self._saving = None
         for replica in list(transfer.replicas):
@@ -283,6 +307,7 @@ class FullSyncSender:
         return self._claims.get(transfer) == self._claim
 
     def _join(self, transfer: DisklessTransfer | DiskTransfer, replica: Replica) -> None:
+        """Add a replica to a transfer, announce its position, and retain the writes after the snapshot."""
         self._claims.setdefault(transfer, self._claim)
         transfer.replicas.append(replica)
         self._transfer_of[replica] = transfer
@@ -291,6 +316,10 @@ class FullSyncSender:
         self._stream.retain(replica, None if replica.wants_snapshot_only else transfer.offset + 1)
 
     def _finish(self, replica: Replica, *, ends_in_mark: bool) -> None:
+        """Move a replica on after the last byte of its snapshot.
+
+        After an end mark, the replication stream starts only with the replica's first ACK.
+        """
         del self._transfer_of[replica]
         if replica.wants_snapshot_only:
             replica.session.close_after_reply()
@@ -318,7 +347,10 @@ class FullSyncSender:
         self._stream.stop(replica)
 
     def _leave(self, transfer: DisklessTransfer | DiskTransfer, replica: Replica) -> None:
-        """A transfer ends with its last replica. Its BGSAVE continues only if there are save points."""
+        """Remove a replica from its transfer, and end the transfer if that was its last one.
+
+        A running BGSAVE then continues only if there are save points.
+        """
         transfer.replicas.remove(replica)
         if transfer.replicas:
             return

@@ -38,12 +38,14 @@ DISCARD_RETRY_MS = 10_000
 
 
 class LastCopy:
-    """Decides when to request `KeepDataset`, and has its state."""
+    """Decides when the dataset must be saved aside, and tracks the `KeepDataset` effect that does it."""
 
     def __init__(
         self, context: ServerContext, history: History, rdb: RdbState, lost_writes: LostWrites
     ) -> None:
-        self._context, self._history, self._rdb = context, history, rdb
+        self._context = context
+        self._history = history
+        self._rdb = rdb
         self._lost_writes = lost_writes
         self.is_redirected = False
         """Whether REPLICAOF has named a primary with which this node has not synced yet."""
@@ -52,11 +54,13 @@ class LastCopy:
         self.failures = 0
         """The number of consecutive attempts that have failed."""
         self._saving: tuple[str, int] | None = None
+        """What the running save is for, in the form of `_saved`."""
         self._saved: tuple[str, int] | None = None
         """The replication ID and offset of the last copy. After a drain, its shard and epoch instead."""
         self._discard_retry_ms: int | None = None
         """While a discard is being prepared: the earliest time for the next attempt to save."""
         self._reported_drain: Drain | None = None
+        """The drain for which `prepare_discard` has finished."""
 
     @property
     def is_saving(self) -> bool:
@@ -67,8 +71,12 @@ class LastCopy:
         return not (self._context.config.save or self._context.config.appendonly)
 
     def holds_back(self, snapshot: Snapshot, keys: int) -> bool:
-        """Whether a complete snapshot must wait for a copy. If so, one is being saved."""
-        context, position = self._context, (self._history.replid, self._history.offset)
+        """Whether a complete snapshot with `keys` keys must wait until our dataset is saved aside.
+
+        If so, this starts the save, unless one is running.
+        """
+        context = self._context
+        position = (self._history.replid, self._history.offset)
         if position == self._saved or not (len(context.keyspace) and context.config.replica_kept_copies):
             return False
         auxiliary = snapshot.auxiliary
@@ -88,12 +96,18 @@ class LastCopy:
         self._lost_writes.report(snapshot, expects_other_data=self._expects_other_data(snapshot.auxiliary))
 
     def _has_lost_writes(self, auxiliary: Mapping[bytes, bytes]) -> bool:
+        """Whether our timeline shows writes that the shard has lost, by going back to older files."""
         primary = parse_timeline(auxiliary)
         return not self._expects_other_data(auxiliary) and self._history.timeline.has_writes_lost_by(primary)
 
     def _is_unrelated(self, snapshot: Snapshot, keys: int) -> bool:
+        """Whether the snapshot, which has `keys` keys, is of another dataset, so that ours would be lost.
+
+        If other data is expected, or the snapshot has no initial ID, it must have under half as many keys.
+        """
         auxiliary = snapshot.auxiliary
-        history, own_keys = self._history, len(self._context.keyspace)
+        history = self._history
+        own_keys = len(self._context.keyspace)
         initial_replid = parse_id(auxiliary.get(INITIAL_REPLID, b""))
         ours = {history.replid, history.second_replid, history.initial_replid} - {""}
         if snapshot.replid in ours or initial_replid in ours or self._lost_writes.has_all_writes(snapshot):
@@ -101,14 +115,21 @@ class LastCopy:
         return bool(initial_replid and not self._expects_other_data(auxiliary)) or 2 * keys < own_keys
 
     def _expects_other_data(self, auxiliary: Mapping[bytes, bytes]) -> bool:
-        """A primary that has yielded also awaits a copy, but from its own shard."""
-        cluster, shard = self._context.cluster, parse_id(auxiliary.get(SHARD, b""))
+        """Whether this node was told to follow another dataset, by REPLICAOF or by a move to another shard.
+
+        A primary that has yielded also awaits a copy, but from its own shard.
+        """
+        cluster = self._context.cluster
+        shard = parse_id(auxiliary.get(SHARD, b""))
         if cluster is None or (shard and shard == cluster.data_shard):
             return self.is_redirected
         return self.is_redirected or cluster.has_data_of_another_shard
 
     def may_discard(self, drain: Drain) -> bool:
-        """Whether the drained primary had all our writes, or `prepare_discard` has finished."""
+        """Whether the keys of a drained shard may be deleted.
+
+        They may if the drained primary had all our writes, or if `prepare_discard` has finished.
+        """
         if drain == self._reported_drain:
             return True
         ancestry = drain.ancestry.encode()
@@ -143,12 +164,18 @@ class LastCopy:
             self.failures = 0
 
     def finish(self, *, may_go_on: bool) -> None:
-        """Record the result of `KeepDataset`."""
-        self._saved, self._saving = self._saving if may_go_on else None, None
+        """Record the result of `KeepDataset`. `may_go_on` says whether the dataset may be replaced now."""
+        self._saved = self._saving if may_go_on else None
+        self._saving = None
         self.failures = 0 if may_go_on else self.failures + 1
 
     def synced(self) -> None:
-        """After a copy, replace the snapshot soon. A restart from the old one would cause another copy."""
+        """Reset the state after a successful sync.
+
+        If a copy was saved, this schedules a BGSAVE. A restart from the old RDB file would save another.
+        """
         if self._saved is not None and self._context.config.save:
             self._rdb.save_scheduled = True
-        self._saved, self.is_redirected, self.failures = None, False, 0
+        self._saved = None
+        self.is_redirected = False
+        self.failures = 0

@@ -50,7 +50,7 @@ class Snapshot(NamedTuple):
 
     @property
     def segments(self) -> list[Segment]:
-        """Other servers and earlier releases show only their current ID."""
+        """The snapshot's ancestry. Other servers and earlier releases show only their current ID."""
         segments = parse_segments(self.auxiliary.get(ANCESTRY, b""))
         return segments or [Segment(self.replid, self.offset, written=self.offset)]
 
@@ -71,7 +71,11 @@ class LostWrites:
         return fork is not None and self._compare(snapshot, *fork) is None
 
     def report(self, snapshot: Snapshot, *, expects_other_data: bool) -> None:
-        """Say what the snapshot lacks. Call this before it replaces the dataset."""
+        """Report the writes that this node has and the snapshot lacks. Call this before loading it.
+
+        `expects_other_data` says that this node was told to follow another dataset, by REPLICAOF or by a move
+        to another shard. In durable mode, nothing is reported if the snapshot has our last confirmed write.
+        """
         fork = find_fork(self._positions.segments(), snapshot.segments)
         if fork is None:
             if expects_other_data:
@@ -113,6 +117,7 @@ class LostWrites:
         cluster.history.add(note, context.keyspace.steady_ms - age_ms)
 
     def _compare(self, snapshot: Snapshot, index: int, theirs: Segment) -> Loss | None:
+        """Return the writes that the snapshot lacks, or None. The last two arguments are the fork."""
         ours = self._positions.segments()[index:]
         if theirs.replid == snapshot.replid and ours[0].end <= theirs.end:
             ours[0] = ours[0]._replace(tail=0)  # it comes from the stream that the primary is still writing
@@ -120,6 +125,7 @@ class LostWrites:
         return compare(ours, theirs, last_writes, self._positions.list_writes)
 
     def _report_without_fork(self, snapshot: Snapshot) -> None:
+        """Report a snapshot whose ancestry shares no replication ID with ours, as far as other signs tell."""
         history = self._history
         initial_replid = parse_id(snapshot.auxiliary.get(INITIAL_REPLID, b""))
         if initial_replid not in ("", history.initial_replid, history.replid, history.second_replid):
@@ -146,14 +152,17 @@ class LostWrites:
         return are_complete and any(segment.has_writes for segment in ours)
 
     def _report_other_data(self) -> None:
+        """Give notice of an expected replacement of the keys."""
         if keys := len(self._context.keyspace):
             self._notify(f"replaces all its keys ({keys}) with the other dataset of its new primary")
 
     def _notify(self, text: str, *tags: Tag) -> None:
+        """Put a notice into the log and the history. It does not count as a loss."""
         self._context.log(Level.NOTICE, f"This node {text}.")
         self._context.record(Kind.ROLE, text, tags=tags)
 
     def _warn(self, loss: Loss) -> None:
+        """Report a certain or a possible loss."""
         if loss.is_certain:
             self._publish(f"discards writes that its primary lacks: {describe(loss)}", Tag.DISCARDS)
         else:
@@ -161,6 +170,7 @@ class LostWrites:
             self._publish(f"may discard writes that its primary lacks: {reason}", Tag.MAY_DISCARD)
 
     def _publish(self, text: str, tag: Tag) -> None:
+        """Put a loss into the log and the history, and keep it for INFO and nodes.conf."""
         context = self._context
         self.last_report = LossRecord(context.bus_ms, tag, text)
         context.log(Level.WARNING, f"This node {text}.")

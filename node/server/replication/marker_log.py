@@ -1,6 +1,8 @@
 """Carries the markers of durable mode in the replication stream, the AOF and snapshots.
 
-A marker is the argument of REPLCONF GETACK, or an auxiliary field. Other servers ignore both.
+A marker is a term and a sequence number, which a primary appends after its writes. A replica that confirms it
+has all those writes. It travels as the argument of REPLCONF GETACK, or as an auxiliary field. Other servers
+ignore both.
 """
 
 from __future__ import annotations
@@ -20,7 +22,10 @@ _MEMORY = Persistence.MEMORY
 
 
 def marker_command(text: Marker | int) -> bytes:
-    """`runtime/native/quick_writes.pyx` writes the short form too."""
+    """Encode a marker, or as a short form only its sequence number.
+
+    `runtime/native/quick_writes.pyx` writes the short form too.
+    """
     return encode_command((b"REPLCONF", b"GETACK", PREFIX + str(text).encode()))
 
 
@@ -41,8 +46,11 @@ class MarkerLog:
     """
 
     def __init__(self, context: ServerContext, stream: ReplicationStream, aof: AofState) -> None:
-        self._context, self._stream, self._aof = context, stream, aof
+        self._context = context
+        self._stream = stream
+        self._aof = aof
         self.is_promise_saved = True
+        """Whether nodes.conf has the promised term. Until then, no marker is confirmed."""
         self.may_have_saved_position = True
         """Whether nodes.conf may say that the data files have every marker that this node has confirmed."""
         self.has_wrong_note = False
@@ -59,6 +67,7 @@ class MarkerLog:
 
     @property
     def persistence(self) -> Persistence:
+        """How the confirmed markers reach the disk: in an fsynced AOF, at a shutdown, or not reliably."""
         aof = self._aof
         if self.has_stopped:
             return _MEMORY if self.promised is None else Persistence.SHUTDOWN
@@ -67,15 +76,16 @@ class MarkerLog:
         return Persistence.AOF if aof.is_whole and aof.error is None else _MEMORY
 
     def report_persistence(self) -> Persistence:
-        """`persistence` for the cluster state machine, which may then save its position."""
+        """Return `persistence` to the cluster state machine, and note that it may then save its position."""
         persistence = self.persistence
         self.may_have_saved_position |= persistence is not _MEMORY
         return persistence
 
     @property
     def may_confirm(self) -> bool:
-        """False while nodes.conf or the boot note would vouch for files that may lack a new marker.
+        """Whether this node may confirm markers.
 
+        It may not while nodes.conf or the boot note would vouch for files that may lack a new marker.
         See `shoal.cluster.durable.completeness`.
         """
         if self.has_wrong_note:
@@ -101,7 +111,8 @@ class MarkerLog:
 
     def acknowledgment(self, term: Term) -> tuple[bytes, ...]:
         """The arguments with which REPLCONF ACK confirms the last marker, if this replica may do that."""
-        marker, aof = self._stream.marker, self._aof
+        marker = self._stream.marker
+        aof = self._aof
         if marker is None or not marker.term == term == self.promised or not self.is_promise_saved:
             return ()
         if not self.may_confirm:
@@ -111,7 +122,12 @@ class MarkerLog:
         return b"MARKER", b"%d" % marker.sequence
 
     def _record(self, marker: Marker, *, in_full: bool = False) -> bytes:
-        last, self._stream.marker = self._stream.marker, marker
+        """Make `marker` the current one, append it to the AOF, and return its command.
+
+        The command has only the sequence number if nothing else has changed, unless `in_full` is set.
+        """
+        last = self._stream.marker
+        self._stream.marker = marker
         is_short = not in_full and last is not None and last[1:] == marker[1:]
         command = marker_command(marker.sequence if is_short else marker)
         if self._aof.is_recording:
@@ -119,6 +135,7 @@ class MarkerLog:
         return command
 
     def _parse(self, text: bytes, previous: Marker | None) -> Marker | None:
+        """Parse a marker, whose short form continues `previous`. None if invalid or outside a cluster."""
         if not self._context.config.cluster_enabled:
             return None
         try:

@@ -1,5 +1,8 @@
 """Keeps the dataset's ancestry (see `node/replication/ancestry.py`), in memory and in the data files.
 
+The ancestry is a list of *segments*, one for each replication ID under which the dataset was written. The
+newest one is the *tip*. A segment's *tail* is the number of its last writes whose offsets are unknown.
+
 Nothing here runs per write. Each tick compares the number of changes, and the backlog is read only on demand.
 
 Snapshots have the ancestry as an auxiliary field. An AOF has no offsets, so it gets records, which travel
@@ -63,6 +66,7 @@ class LoadedAncestry:
         """The commands so far are part of the last record, as those of an AOF's base are."""
         self._tail = 0
         self._tail_before_multi: int | None = None
+        """The value of `_tail` at the start of an unfinished transaction."""
 
     def read(self, commands: Sequence[tuple[Arguments, int]]) -> None:
         """Take the records among commands of the AOF, and count the writes after the last one."""
@@ -78,6 +82,7 @@ class LoadedAncestry:
                 self._read_record(argv[-1])
 
     def _read_record(self, argument: bytes) -> None:
+        """Take a record with the whole ancestry, or with its last segment. Other arguments are ignored."""
         name, _, value = argument.partition(b"=")
         if name == ANCESTRY:
             self._segments = parse_segments(value)
@@ -88,7 +93,10 @@ class LoadedAncestry:
 
     @property
     def segments(self) -> list[Segment]:
-        """An incomplete transaction does not count, because the loader drops it."""
+        """The loaded ancestry, with the writes after the last record as its tail.
+
+        An incomplete transaction does not count, because the loader drops it.
+        """
         if not self._segments or self._segments[-1].tail == UNCOUNTED:
             return list(self._segments)
         *earlier, last = self._segments
@@ -106,7 +114,8 @@ class Positions:
         self._aof = aof
         self.loaded = LoadedAncestry()
         self._has_served = not context.config.cluster_enabled
-        """Until then, a restarted primary writes only by itself, for example to expire keys."""
+        """Whether changes count as writes. Until it serves, a restarted primary only changes keys by itself,
+        for example to expire them."""
         self._recorded_ms = 0
         self._is_behind: dict[str, bool] = {}
         """The results of `compare_with`, by node ID."""
@@ -126,7 +135,9 @@ class Positions:
         self._next: tuple[str, int] | None = None
         """On a replica that has yet to reach its new primary's fork: that node's ID, and the fork."""
         self._last_writes = last_writes or LastWrites()
+        """The offsets of the last writes of an ancestor, for snapshots."""
         self._changes = self._context.keyspace.changes
+        """`Keyspace.changes` at the last sample."""
         self._sampled_offset = history.offset
         self._last_batch: tuple[int, int] | None = None
         """The offset before the latest writes, and `written` before them, until `written` is exact."""
@@ -135,6 +146,7 @@ class Positions:
         self._in_backlog = {history.replid}
         """The IDs whose offsets are those of the backlog."""
         self._recorded = self._tip
+        """The tip as the AOF last recorded it. `_recorded_changes` is `_changes` at that time."""
         self._recorded_changes = self._changes
         self._aof.before_next_write = b""
 
@@ -180,6 +192,7 @@ class Positions:
         self._boundaries.clear()
 
     def _close(self, ended: Segment, replid: str) -> None:
+        """Add `ended` to the ancestors, and begin a new tip under `replid`."""
         self._ancestors = [*self._ancestors, ended][-MAX_ANCESTORS:]
         self._tip = Segment(replid, ended.end)
         self._next = None
@@ -187,6 +200,10 @@ class Positions:
         self._announce_tip()
 
     def _list_last_writes(self, segment: Segment) -> LastWrites | None:
+        """List the end offsets of a segment's last writes. None if they cannot be read from the backlog.
+
+        It starts at the oldest known command boundary from which the scan is short.
+        """
         for since in self._boundaries:
             ends = self.list_writes(segment.replid, since, segment.end, max_bytes=MAX_ROUTINE_SCAN_BYTES)
             if ends is not None:
@@ -202,7 +219,7 @@ class Positions:
             self._sample()
 
     def _sample(self) -> None:
-        """Note whether there were writes since the last call."""
+        """Advance the tip's `written` if keys have changed since the last call, and pass a pending fork."""
         context = self._context
         if context.gates.is_script_suspended or context.gates.loading:
             return  # those changes are not in the stream
@@ -265,7 +282,10 @@ class Positions:
     def list_writes(
         self, replid: str, start: int, end: int, max_bytes: int = MAX_SCAN_BYTES
     ) -> list[int] | None:
-        """See `ListWrites`. A command must end at `start`."""
+        """Return the end offsets of the writes between two offsets of `replid`.
+
+        A command must end at `start`. Returns None if the backlog lacks the range, or it exceeds `max_bytes`.
+        """
         backlog = self._history.backlog
         if backlog is None or replid not in self._in_backlog or not backlog.holds(start + 1):
             return None

@@ -89,13 +89,19 @@ class PrimaryLink:
         new_receiver: Callable[[str, int], FullSyncReceiver],
         link_ids: Iterator[int],
     ) -> None:
-        self._context, self._stream, self._psync_server = context, stream, psync_server
-        self._failover, self._aof = failover, aof
-        self._markers, self._last_copy, self._stamps = markers, last_copy, stamps
+        self._context = context
+        self._stream = stream
+        self._psync_server = psync_server
+        self._failover = failover
+        self._aof = aof
+        self._markers = markers
+        self._last_copy = last_copy
+        self._stamps = stamps
         self._positions = positions
         self._term = markers.promised
         """In durable mode, the term of the current connection."""
-        self._new_receiver, self._link_ids = new_receiver, link_ids
+        self._new_receiver = new_receiver
+        self._link_ids = link_ids
         self.host = host
         self.port = port
         self.link_id = 0
@@ -112,8 +118,10 @@ class PrimaryLink:
         """Whether its snapshot is complete, and waits until the old dataset is saved aside."""
         self._applier = ReplicationApplier(context, replay, stream, self, database_index)
         self._forced_full_syncs = 0
+        """The exponent of the back-off in `force_full_sync`."""
         self._psync: PsyncClient | None = None
         self._proof = LinkProof(context, None)
+        """The exchange in which both ends prove that they know the `cluster-secret`, before the handshake."""
         self._retry_ms = FIRST_RETRY_MS
         self._last_input_ms = context.keyspace.steady_ms
         self._held = bytearray()
@@ -122,9 +130,11 @@ class PrimaryLink:
         """Whether the last working connection ended with input that was held back."""
         self._next_ack_ms = 0
         self._last_ack: ServerEffect | None = None
+        """The effect that sends the latest ACK. The next one replaces it if it is still the last effect."""
         self._is_confirming = False
         """Whether the primary has our confirmation of each marker so far. See `resume_confirming`."""
         self._retries_after_script = False
+        """Whether the connection is lost, and the next one waits for the end of a suspended script."""
 
     @property
     def is_connected(self) -> bool:
@@ -156,14 +166,16 @@ class PrimaryLink:
         """Request a new connection. The runtime then calls `opened` or `closed`."""
         self.link_id = next(self._link_ids)
         self.opened_ms = None
-        self._term, self._proof = self._markers.promised, LinkProof(self._context, None)
+        self._term = self._markers.promised
+        self._proof = LinkProof(self._context, None)
         self._set_state(LinkState.CONNECTING)
         self._last_input_ms = self._context.keyspace.steady_ms + delay_ms
         self._context.effects.append(OpenPrimaryLink(self.link_id, self.host, self.port, delay_ms))
 
     def opened(self) -> None:
         """Start the handshake."""
-        config, history = self._context.config, self._stream.history
+        config = self._context.config
+        history = self._stream.history
         self._last_input_ms = self._context.keyspace.steady_ms
         self.opened_ms = self._context.keyspace.steady_ms
         me = self._context.cluster.view.myself if self._context.cluster is not None else None
@@ -195,13 +207,17 @@ class PrimaryLink:
         self._continue_proof(self._proof.send(self._psync.open()))
 
     def _member(self) -> Node | None:
-        """The primary, unless it is outside the cluster. Our view may have lost it."""
+        """The primary's node, or a placeholder if our view has lost it. None for one outside the cluster."""
         cluster = self._context.cluster
         if cluster is None or not cluster.view.myself.is_replica:
             return None
         return cluster.primary_or_placeholder(self.host, self.port)
 
     def _continue_proof(self, output: bytes) -> None:
+        """Send the next `output` of the proof of membership, or reconnect if the proof has failed.
+
+        Once the proof is complete, or if none is needed, that output is the replication handshake.
+        """
         if self._proof.failure:
             self._close_and_retry(self._proof.failure)
         elif output:
@@ -212,7 +228,10 @@ class PrimaryLink:
                 )
 
     def _offered_stamp(self) -> bytes:
-        """A primary must not yield to a node that cannot take over."""
+        """Return our dataset's last stamp for the handshake, or nothing if this node cannot take over.
+
+        A primary with an older stamp yields, and it must not yield to such a node.
+        """
         cluster = self._context.cluster
         if cluster is None or cluster.has_data_of_another_shard or cluster.view.myself.nofailover:
             return b""
@@ -233,7 +252,7 @@ class PrimaryLink:
         self._retry()
 
     def received(self, data: bytes) -> bool:
-        """Handle input from the primary. Returns whether it has only changed keys and asked for ACKs."""
+        """Handle input from the primary. Returns True if it has only changed keys and asked for ACKs."""
         self._count_input(len(data))
         if self._held or self._is_keeping or self._must_hold():
             self._held += data
@@ -252,7 +271,10 @@ class PrimaryLink:
         self._last_input_ms = self._applier.cursor.session.last_seen_ms = self._context.keyspace.steady_ms
 
     def received_directly(self, size: int, rest: bytes = b"", begun: Applied | None = None) -> None:
-        """Count a read of `runtime/native/quick_stream.pyx`, and apply what that has left of it."""
+        """Count a read that `runtime/native/quick_stream.pyx` has handled, and apply its `rest`.
+
+        See `ReplicationApplier.apply` for `begun`.
+        """
         self._count_input(size)
         self.last_seen_ms = self._last_input_ms
         if rest:
@@ -268,6 +290,7 @@ class PrimaryLink:
             self._feed(data)
 
     def _feed(self, data: bytes) -> None:
+        """Pass input to the proof of membership while that is pending, and afterwards to the PSYNC client."""
         assert self._psync is not None
         if self._proof.is_pending:
             self._continue_proof(self._proof.receive(data))
@@ -276,12 +299,12 @@ class PrimaryLink:
         for event in self._psync.feed(data):
             self._handle(event)
             if self.link_id != link_id:
-                return
+                return  # the event has closed this connection
         if self.is_connected:
             self.last_seen_ms = self._last_input_ms
 
     def _must_hold(self) -> bool:
-        """Input must wait during a suspended script, a load from disk, `KeepDataset` or CLIENT PAUSE.
+        """Whether input must wait for a suspended script, a load from disk, `KeepDataset` or CLIENT PAUSE.
 
         It also waits during a shutdown, because the final snapshot must have all that this node acknowledges.
         """
@@ -325,6 +348,7 @@ class PrimaryLink:
         self._discard_unapplied()
 
     def _discard_unapplied(self) -> None:
+        """Drop the held input, any incomplete command or transaction, and a partly loaded snapshot."""
         self._held.clear()
         self._is_keeping = False
         self._applier.reset(self.database_index)
@@ -349,6 +373,7 @@ class PrimaryLink:
         self._close_and_retry(reason, min_delay_ms)
 
     def _close_and_retry(self, reason: str, min_delay_ms: int = 0) -> None:
+        """Record `reason` in the history, close the connection and reconnect."""
         self._context.record(
             Kind.REPLICATION, f"has no link to its primary: {reason}", tags=error_tags(reason)
         )
@@ -363,9 +388,9 @@ class PrimaryLink:
         self.drop(reason, min_delay_ms=delay_ms)
 
     def end_keeping(self) -> None:
-        """Install the waiting snapshot, or back off if the old dataset could not be saved."""
+        """After `KeepDataset`: install the waiting snapshot, or back off if the old dataset is not saved."""
         if self._is_keeping and (failures := self._last_copy.failures):
-            delay_ms = min(MAX_RETRY_MS << failures - 1, MAX_FULL_SYNC_RETRY_MS)
+            delay_ms = min(MAX_RETRY_MS << (failures - 1), MAX_FULL_SYNC_RETRY_MS)
             reason = "a full sync would delete keys that cannot be kept aside (see replica-kept-copies)"
             self.drop(reason, min_delay_ms=delay_ms)
         self.catch_up()
@@ -386,7 +411,8 @@ class PrimaryLink:
             self.down_since_ms = self._context.keyspace.steady_ms
             self.has_discarded_input = bool(self._held)
         self._discard_unapplied()
-        delay_ms, self._retry_ms = self._retry_ms, min(2 * self._retry_ms, MAX_RETRY_MS)
+        delay_ms = self._retry_ms
+        self._retry_ms = min(2 * self._retry_ms, MAX_RETRY_MS)
         self.connect(delay_ms=max(delay_ms, min_delay_ms))
 
     def _set_state(self, state: LinkState) -> None:
@@ -399,6 +425,7 @@ class PrimaryLink:
     # --- protocol events -----------------------------------------------------------------------------
 
     def _handle(self, event: LinkEvent) -> None:
+        """Act on one event of the PSYNC client."""
         match event:
             case StreamPart(data) if self._is_keeping:
                 self._held += data
@@ -434,6 +461,7 @@ class PrimaryLink:
         self._connected()
 
     def _connected(self) -> None:
+        """Complete a full sync or a partial resync: reset the back-off, and send the first ACK."""
         self._set_state(LinkState.CONNECTED)
         if self._context.gates.first_sync_ms is None:
             self._context.gates.first_sync_ms = self._context.keyspace.steady_ms
@@ -457,6 +485,7 @@ class PrimaryLink:
             self.drop(f"Failed trying to load the MASTER synchronization DB: {error}")
 
     def _end_full_sync(self) -> None:
+        """Install the complete snapshot, unless the old dataset must be saved aside first."""
         assert self.incoming is not None
         self._is_keeping = self.incoming.must_wait()
         if self._is_keeping:
@@ -478,7 +507,7 @@ class PrimaryLink:
         self.acknowledge()
 
     def confirmation(self) -> tuple[bytes, ...]:
-        """See `MarkerLog.acknowledgment`."""
+        """The arguments with which an ACK confirms the last marker. Empty if this replica may not do that."""
         return () if self._term is None else self._markers.acknowledgment(self._term)
 
     def resume_confirming(self) -> None:

@@ -20,6 +20,7 @@ INITIAL_REPLID = b"shoal-initial-repl-id"
 
 
 def provenance_fields(context: ServerContext, history: History) -> dict[bytes, bytes]:
+    """Return the auxiliary fields with the dataset's shard, initial replication ID, timeline and ancestry."""
     values = {
         SHARD: context.cluster.data_shard if context.cluster else "",
         INITIAL_REPLID: history.initial_replid,
@@ -29,6 +30,7 @@ def provenance_fields(context: ServerContext, history: History) -> dict[bytes, b
 
 
 def as_commands(fields: Mapping[bytes, bytes]) -> bytes:
+    """Encode fields for the AOF or the replication stream, each as `REPLCONF GETACK name=value`."""
     return b"".join(encode_command((b"REPLCONF", b"GETACK", b"%b=%b" % field)) for field in fields.items())
 
 
@@ -41,8 +43,11 @@ class Provenance:
     """Reads both values from the data files, and appends their changes to the AOF."""
 
     def __init__(self, context: ServerContext, history: History, aof: AofState) -> None:
-        self._context, self._history, self._aof = context, history, aof
+        self._context = context
+        self._history = history
+        self._aof = aof
         self._own_replid = history.replid
+        """The replication ID that this process drew at startup."""
         self.recorded_shard = ""
         """The shard id that was last loaded or recorded."""
 

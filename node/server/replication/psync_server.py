@@ -42,7 +42,10 @@ class PsyncServer:
         stamps: Stamps,
         positions: Positions,
     ) -> None:
-        self._context, self._stream, self._full_sync, self._stamps = context, stream, full_sync, stamps
+        self._context = context
+        self._stream = stream
+        self._full_sync = full_sync
+        self._stamps = stamps
         self._positions = positions
         self.tell_cluster: Callable[[ReplicaAhead], None] = lambda event: None
         self._by_session_id: dict[int, Replica] = {}
@@ -67,7 +70,8 @@ class PsyncServer:
 
     def psync(self, session: Session, replid: str, offset: int) -> None:
         """Start a partial resync at `offset` if possible, otherwise a full sync."""
-        replica, history = self.replica_of(session), self._stream.history
+        replica = self.replica_of(session)
+        history = self._stream.history
         self._compare_with(replica, replid, offset - 1)
         self._check_can_serve(replica)
         self._stamps.advance()  # a snapshot needs the gap
@@ -81,7 +85,7 @@ class PsyncServer:
             self.partial_syncs += 1
             self._context.log(Level.NOTICE, f"Partial resynchronization request from {replica.name} accepted")
             return
-        if replid != "?":
+        if replid != "?":  # which asks for a full sync
             self.refused_partial_syncs += 1
         self._begin_full_sync(replica)
 
@@ -104,12 +108,14 @@ class PsyncServer:
                 self._positions.compare_with(node.id, replica.ancestry, replid, offset)
 
     def _check_can_serve(self, replica: Replica) -> None:
-        """The five checks after the first protect what may be the last copy of a shard's data.
+        """Raise CommandError if this replica must not sync from this node now.
 
-        A full sync would replace it if this node has inherited the address of the replica's primary, was
-        reset or moved to another shard in the replica's absence, or restarted with less data.
+        The five checks after the first protect what may be the last copy of a shard's data. A full sync would
+        replace it if this node has inherited the address of the replica's primary, was reset or moved to
+        another shard in the replica's absence, or restarted with less data.
         """
-        cluster, expected = self._context.cluster, replica.expected_primary
+        cluster = self._context.cluster
+        expected = replica.expected_primary
         if replica.node_id or replica.term is not None:  # any other replica is outside the cluster
             require_member(self._context, replica.session, replica.node_id, "NOMASTERLINK")
         if replica.timeline.stamp and self._stamps.must_yield_to(replica.timeline):
@@ -138,14 +144,18 @@ class PsyncServer:
             raise CommandError("ERR Filtered replica requires EOF capability")
 
     def _predates(self, replica: Replica, me: Node) -> bool:
-        """Whether our files are from before this shard had slots (see old_files.py in the cluster)."""
-        ours, theirs = self._stream.history.timeline.stamp, replica.timeline.stamp
+        """Whether our files are from before this shard had slots (see old_files.py in the cluster).
+
+        They are if we know of no slots, and the replica's data was written under a later config epoch.
+        """
+        ours = self._stream.history.timeline.stamp
+        theirs = replica.timeline.stamp
         if theirs is None or me.shard_primary.slot_count:
             return False
         return theirs.epoch > max(me.config_epoch, ours.epoch if ours else 0)
 
     def _would_mix_databases(self, replica: Replica) -> bool:
-        """Whether it is a member of the cluster that runs another server, while databases are whole.
+        """Whether the replica is a cluster member that does not run Shoal, while whole databases are in use.
 
         Redis ignores a SELECT in cluster mode, so it would write all keys to database 0, and could then take
         over. Only its address tells it from a standalone replica, which is welcome.
@@ -156,6 +166,10 @@ class PsyncServer:
         return any(_has_address_of(replica, node) for node in cluster.view.nodes.values())
 
     def _check_term(self, replica: Replica, leading: Term | None) -> None:
+        """In durable mode, refuse a replica until our term has begun, or if it has promised another term.
+
+        `leading` is the term that this node leads, if any. A term begins with its first marker.
+        """
         marker = self._stream.marker
         has_begun = marker is not None and marker.term == leading
         if self._stream.is_origin and not has_begun:
@@ -185,11 +199,12 @@ class PsyncServer:
         raise CommandError(f"NOMASTERLINK Can't SYNC: {reason}")
 
     def _begin_full_sync(self, replica: Replica) -> None:
+        """Attach a replica and request its snapshot. The backlog is created if there is none."""
         self._check_can_read(replica)
         stream = self._stream
         if stream.history.backlog is None:
             if stream.is_origin:
-                stream.restart_history()
+                stream.restart_history()  # without a backlog, our writes have not advanced the offset
             stream.keep_backlog()
         self.requested_full_syncs += 1
         self._context.log(Level.NOTICE, f"Full resync requested by replica {replica.name}")
@@ -197,6 +212,7 @@ class PsyncServer:
         self._full_sync.request(replica, self._context.keyspace.steady_ms)
 
     def _attach(self, replica: Replica) -> None:
+        """Turn a client into an attached replica."""
         keyspace = self._context.keyspace
         replica.session.is_replica_link = True
         replica.last_seen_ms = keyspace.steady_ms
@@ -206,7 +222,10 @@ class PsyncServer:
         self._stream.attached.append(replica)
 
     def _disconnect_earlier_links(self, replica: Replica) -> None:
-        """We may not have noticed that a node gave up its last connection. WAIT would count it twice."""
+        """Close other connections of the same cluster node.
+
+        We may not have noticed that it gave up its last one. WAIT would count it twice.
+        """
         for earlier in self._stream.attached:
             if replica.node_id and earlier.node_id == replica.node_id:
                 self._context.log(Level.NOTICE, f"Replica {replica.name} has replaced its connection")
@@ -216,7 +235,8 @@ class PsyncServer:
 
     def acknowledge(self, replica: Replica, offset: int) -> None:
         """Record an acknowledgment. The first one after a diskless full sync puts the replica online."""
-        replica.acked_offset, replica.has_acknowledged = max(replica.acked_offset, offset), True
+        replica.acked_offset = max(replica.acked_offset, offset)
+        replica.has_acknowledged = True
         replica.last_seen_ms = self._context.keyspace.steady_ms
         if replica.state is ReplicaState.AWAITING_ACK and replica.next_offset is not None:
             self._stream.put_online(replica, replica.next_offset)
@@ -224,7 +244,8 @@ class PsyncServer:
 
     def tick(self, steady_ms: int) -> None:
         """Supervise and ping the replicas. Without replicas, free the backlog after `repl-backlog-ttl`."""
-        config, stream = self._context.config, self._stream
+        config = self._context.config
+        stream = self._stream
         if not stream.attached:
             is_expired = 0 < config.repl_backlog_ttl * 1000 < steady_ms - self.alone_since_ms
             if is_expired and stream.is_recording and not self._sends_markers:
@@ -246,7 +267,9 @@ class PsyncServer:
         return self._context.cluster is not None and self._context.cluster.is_durable
 
     def _enforce_limits(self, replica: Replica, steady_ms: int) -> None:
-        context, config = self._context, self._context.config
+        """Disconnect a replica that has timed out, has a revoked cluster secret, or is too far behind."""
+        context = self._context
+        config = context.config
         limit = config.client_output_buffer_limit["replica"]
         replica.update_last_seen(steady_ms, is_in_transfer=self._full_sync.is_in_transfer(replica))
         if replica.speaks_psync and steady_ms - replica.last_seen_ms > config.repl_timeout * 1000:
@@ -269,7 +292,7 @@ class PsyncServer:
             self._full_sync.disconnect(replica)
 
     def disconnect_other_terms(self, term: Term) -> None:
-        """In durable mode, a connection serves one term."""
+        """Disconnect the replicas that have promised another term, because a connection serves only one."""
         for replica in self._stream.attached:
             if replica.term not in (None, term):
                 self._full_sync.disconnect(replica)

@@ -28,7 +28,8 @@ class ReplayCursor:
         session_id: int = 0,
         address: str = "",
     ) -> None:
-        self._gates, self._replay = context.gates, replay
+        self._gates = context.gates
+        self._replay = replay
         self._on_script_end = on_script_end
         # A replica makes a cursor per connection attempt. In a cycle with its session, each would leak.
         cursor = weakref.proxy(self)
@@ -64,7 +65,10 @@ class ReplayCursor:
         return [] if is_list_of_items else errors_in(reply)
 
     def run_compiled(self, waiting: deque[Arguments]) -> list[CommandError] | None:
-        """See `Replay.apply_compiled`. Returns the errors, or None if nothing ran."""
+        """Run and remove the first commands of `waiting` that compiled handlers take, and advance past them.
+
+        Returns their errors, or None if nothing ran.
+        """
         size, errors = self._replay.apply_compiled(self.session, waiting)
         self.shift(size)
         return errors if size else None

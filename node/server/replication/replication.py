@@ -69,9 +69,14 @@ class Replication:
         on_demotion: Callable[[], None],
         on_full_sync: Callable[[Mapping[bytes, bytes]], None],
     ) -> None:
-        self._context, self._aof, self._blocked, self._replay = context, aof, blocked, replay
-        self._rdb, self._on_demotion = rdb, on_demotion
-        self.stream, self.history = stream, stream.history
+        self._context = context
+        self._aof = aof
+        self._blocked = blocked
+        self._replay = replay
+        self._rdb = rdb
+        self._on_demotion = on_demotion
+        self.stream = stream
+        self.history = stream.history
         self.markers = MarkerLog(context, stream, aof)
         self.provenance = Provenance(context, self.history, aof)
         self.stamps = Stamps(context, stream, aof)
@@ -118,6 +123,7 @@ class Replication:
             self.stream.catch_up(replica)
 
     def tick(self, steady_ms: int) -> None:
+        """Run the periodic work of all parts."""
         if self.primary_link is not None:
             self.primary_link.tick(steady_ms)
         self.positions.tick()
@@ -126,6 +132,7 @@ class Replication:
         self.psync_server.tick(steady_ms)
 
     def due_ms(self) -> int:
+        """NOW while a full sync or a catch-up is running, so that `advance` is called in every turn."""
         return (
             NOW if self.stream.catching_up or self.full_sync.diskless or self.full_sync.from_disk else NEVER
         )
@@ -198,7 +205,8 @@ class Replication:
         self.provenance.load(auxiliary)
         self.positions.loaded.load(auxiliary)
         self.loaded_imports = parse_foreign_imports(auxiliary)
-        keyspace, position = self._context.keyspace, parse_position(auxiliary)
+        keyspace = self._context.keyspace
+        position = parse_position(auxiliary)
         if position is None:
             return
         replid, offset, database = position
@@ -231,7 +239,7 @@ class Replication:
                 self.stream.keep_backlog()  # or writes would not advance the offset
 
     def _matches(self, stop: CleanStop) -> bool:
-        """Whether the loaded files can be those of this stop."""
+        """Whether the loaded files can be those of this stop: by their offset, or else by having keys."""
         if self._loaded_offset is not None:
             return self._loaded_offset == stop.offset
         had_keys = bool(len(self._context.keyspace) or self._rdb.keys_expired)
@@ -243,7 +251,8 @@ class Replication:
 
     def follow_primary(self, host: str, port: int) -> None:
         """Replicate from this address, if not already. Dataset and history stay until the primary answers."""
-        context, link = self._context, self.primary_link
+        context = self._context
+        link = self.primary_link
         if link is not None and (link.host, link.port) == (host, port) and not self._is_obsolete(link):
             return
         if context.gates.is_primary:
@@ -262,11 +271,15 @@ class Replication:
         return cluster is not None and cluster.view.awaits_copy and link.last_seen_ms is not None
 
     def _disconnect_blocked_clients(self) -> None:
-        """A replica cannot complete a wait for replicas or keys."""
+        """End the waits for replicas or keys, which a replica cannot complete.
+
+        A client that waits for keys and follows redirects has its command run again. Other clients get an
+        error and are disconnected, except for the links of proxy nodes.
+        """
         for reason in (BlockReason.WAIT, BlockReason.KEYS):
             for session in self._blocked.waiting_for(reason):
                 if session.is_link:
-                    self._blocked.turn_away(session, CommandError(NO_PRIMARY))
+                    self._blocked.refuse_blocked(session, CommandError(NO_PRIMARY))
                 elif session.follows_redirects and reason is BlockReason.KEYS and not session.readonly:
                     self._blocked.start_over(session)
                 else:
@@ -274,6 +287,7 @@ class Replication:
                     session.close_after_reply()
 
     def _replace_link(self, host: str, port: int) -> None:
+        """Close the primary link, if any, and open one to this address. It keeps the selected database."""
         database = self._loaded_database
         if self.primary_link is not None:
             database = self.primary_link.database_index
@@ -311,7 +325,8 @@ class Replication:
         context = self._context
         if context.gates.is_primary:
             return
-        context.gates.is_primary, context.gates.first_sync_ms = True, None
+        context.gates.is_primary = True
+        context.gates.first_sync_ms = None
         self.last_copy.is_redirected = False
         context.keyspace.local_expiries.clear()
         if self.primary_link is not None:

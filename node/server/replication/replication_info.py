@@ -10,11 +10,9 @@ from shoal.node.server.writes.replica import Replica
 
 def replication_lines(context: ServerContext, replication: Replication) -> str:
     """Return the fields with Redis's names, in Redis's order."""
-    history, primary_link, attached = (
-        replication.history,
-        replication.primary_link,
-        replication.stream.attached,
-    )
+    history = replication.history
+    primary_link = replication.primary_link
+    attached = replication.stream.attached
     lines = (
         "role:master\r\n" if primary_link is None else _primary_lines(context, primary_link, history.offset)
     )
@@ -49,6 +47,7 @@ def _loss_lines(context: ServerContext, replication: Replication) -> str:
 
 
 def _primary_lines(context: ServerContext, primary_link: PrimaryLink, offset: int) -> str:
+    """Return the fields with which a replica describes its role and its link to the primary."""
     steady_ms = context.keyspace.steady_ms
     incoming = primary_link.incoming
     lines = (

@@ -32,19 +32,29 @@ class Stamps:
     """Keeps `History.timeline` in step with the dataset."""
 
     def __init__(self, context: ServerContext, stream: ReplicationStream, aof: AofState) -> None:
-        self._context, self._stream, self._history, self._aof = context, stream, stream.history, aof
-        self._stamped_changes = self._loaded_definitions = 0
+        self._context = context
+        self._stream = stream
+        self._history = stream.history
+        self._aof = aof
+        self._stamped_changes = 0
+        """The value of `_changes` at the last stamp, or after loading."""
+        self._loaded_definitions = 0
+        """The number of changes to module data, such as definitions of indexes, after loading."""
         self._inherited: tuple[int, ...] = ()
         """The last marker when this node started or was promoted, in the form of `Gap.marker`."""
         self._is_from_files = False
         """Whether this node has neither synced nor added a stamp since its start."""
-        self._has_gap = self._is_ahead_of_primary = False
+        self._has_gap = False
+        """Whether this node has recorded a gap since its start."""
+        self._is_ahead_of_primary = False
+        """Whether the primary has refused to sync, because our data is newer than its files."""
 
     def files_loaded(self) -> None:
-        """A node without keys begins a new dataset."""
+        """At startup: take the loaded data as the baseline. A node without keys begins a new timeline."""
         if not len(self._context.keyspace):
             self._record(Timeline())
-        self._stamped_changes, self._inherited = self._changes, self._last_marker
+        self._stamped_changes = self._changes
+        self._inherited = self._last_marker
         self._loaded_definitions = self._context.keyspace.module_data_changes
         self._is_from_files = self._history.timeline.stamp is not None
 
@@ -52,19 +62,26 @@ class Stamps:
         self._is_from_files = self._is_ahead_of_primary = False
 
     def sync_refused(self, reason: str) -> None:
+        """Note whether the primary has refused PSYNC because our data is newer than its files."""
         self._is_ahead_of_primary |= reason.endswith(REPLICA_IS_AHEAD)
 
     def must_yield_to(self, replica: Timeline) -> bool:
+        """Whether this primary must give up its role to a replica with this timeline."""
         return self.may_yield and replica.is_ahead_of(self._history.timeline)
 
     @property
     def may_yield(self) -> bool:
+        """Whether this primary has only the data of its files, and stamps decide who leads its shard."""
         is_unchanged = self._is_from_files and not self._has_new_writes
         return is_unchanged and self._is_stamping and not self._context.gates.is_durable
 
     @property
     def _has_new_writes(self) -> bool:
-        """Other shards send the definitions of indexes that old files lack. A successor gets them too."""
+        """Whether the dataset has changed since the last stamp.
+
+        After a start from files, new definitions of indexes do not count. Other shards send those that old
+        files lack, and a successor gets them too.
+        """
         definitions = self._context.keyspace.module_data_changes - self._loaded_definitions
         return self._changes - self._stamped_changes != (definitions if self._is_from_files else 0)
 
@@ -79,14 +96,21 @@ class Stamps:
 
     @property
     def _is_stamping(self) -> bool:
+        """Whether this node adds stamps: it is a primary with slots, with a layout or in durable mode."""
         cluster = self._context.cluster
         if cluster is None or (not cluster.view.is_self_managing and not cluster.is_durable):
             return False
         return self._stream.is_origin and cluster.view.myself.owns_slots
 
     def advance(self, *, is_promotion: bool = False) -> None:
-        """Runs in each tick. A durable primary without a term may still have to yield."""
-        cluster, keyspace, timeline = self._context.cluster, self._context.keyspace, self._history.timeline
+        """On a primary, record a gap, a stamp and the last confirmed marker, each if it is due.
+
+        This runs in each tick. It does nothing while the primary may still have to yield: while it refuses
+        PSYNC, or has no term in durable mode.
+        """
+        cluster = self._context.cluster
+        keyspace = self._context.keyspace
+        timeline = self._history.timeline
         if is_promotion:
             self._inherited = self._last_marker
         if cluster is None or not self._is_stamping or self._stream.is_frozen:
@@ -97,7 +121,8 @@ class Stamps:
             return
         may_lack_writes = self._is_from_files or self._is_ahead_of_primary
         if may_lack_writes and timeline.stamp and (is_promotion or not self._has_gap):
-            timeline, self._has_gap = timeline.with_gap(keyspace.now_ms, self._inherited), True
+            timeline = timeline.with_gap(keyspace.now_ms, self._inherited)
+            self._has_gap = True
         if is_promotion or self._has_new_writes:
             timeline = timeline.with_stamp(cluster.view.myself.config_epoch, keyspace.now_ms)
             self._stamped_changes = self._changes
@@ -108,8 +133,13 @@ class Stamps:
             self._stream.forward(commands)
 
     def _confirmed(self) -> tuple[int, ...]:
-        """A new primary counts from the marker that it has inherited, which may be unconfirmed."""
-        marker, sequence = self._stream.marker, self._stream.confirmed_sequence
+        """Return the numbers of the term and of the last confirmed marker, or nothing without durable mode.
+
+        A new primary counts from the marker that it has inherited, which may be unconfirmed. Until it has
+        confirmed a later one, the recorded numbers stay.
+        """
+        marker = self._stream.marker
+        sequence = self._stream.confirmed_sequence
         if marker is None or not self._context.gates.is_durable:
             return ()
         is_inherited = self._inherited[1:] == (sequence,)
@@ -121,10 +151,12 @@ class Stamps:
         self._record(parse_timeline(self._history.timeline.fields() | {name: value}))
 
     def _record(self, timeline: Timeline) -> bytes:
+        """Adopt a timeline, and append its changed fields to the AOF. Returns those commands."""
         if timeline == self._history.timeline:
             return b""
-        old, self._history.timeline = self._history.timeline.fields(), timeline
-        new = dict.fromkeys(old, b"") | timeline.fields()
+        old = self._history.timeline.fields()
+        self._history.timeline = timeline
+        new = dict.fromkeys(old, b"") | timeline.fields()  # an empty value removes a field
         commands = as_commands({name: text for name, text in new.items() if old.get(name) != text})
         if self._aof.is_recording:
             self._aof.pending.append(commands)

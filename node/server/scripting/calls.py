@@ -69,13 +69,16 @@ class ScriptCalls:
             self.compiled.publish()
 
     def end(self) -> None:
+        """Finish the running script."""
         assert self.running is not None
         self.publish()
         self.running.caller.propagated = []  # its commands are propagated instead of the script
         self.running = None
 
     def may_run(self, argv: Sequence[bytes]) -> bool | bytes:
-        entry, run = self._table.look_up(argv), self.running
+        """`redis.acl_check_cmd`: whether the caller may run a command, or the error text if it is invalid."""
+        entry = self._table.look_up(argv)
+        run = self.running
         if entry is None:
             return b"Invalid command passed to redis.acl_check_cmd()"
         if not entry.min_args <= len(argv) <= entry.max_args:
@@ -86,11 +89,13 @@ class ScriptCalls:
 
     def call(self, arguments: tuple[bytes, ...]) -> Reply:
         """Run a command for the running script. Errors are returned, not raised."""
-        run, argv = self.running, list(arguments)
+        run = self.running
+        argv = list(arguments)
         if run is None:
             return CommandError("ERR redis.call/pcall can only be called inside a script invocation")
         self.publish()
-        entry, debugger = self._table.look_up(argv), self.debugger
+        entry = self._table.look_up(argv)
+        debugger = self.debugger
         if debugger is not None:
             debugger.command_called(argv)
         try:
@@ -106,8 +111,10 @@ class ScriptCalls:
             if run.caller.is_replay:
                 self._note_replay_error(entry, error)
             return error.with_traceback(None)  # or it would form a cycle with the caller's frame
-        propagation, timer = self._runner.propagation, self._runner.timer
-        propagation.targets, began_ns = run.targets, timer.started_ns
+        propagation = self._runner.propagation
+        timer = self._runner.timer
+        propagation.targets = run.targets
+        began_ns = timer.started_ns
         try:
             reply = self._runner.run(self.session, entry, argv)
         except Exception as error:  # the script could catch it, and go on without the write's record
@@ -123,6 +130,7 @@ class ScriptCalls:
         return reply
 
     def _note_replay_error(self, entry: CommandEntry | None, error: CommandError) -> None:
+        """Remember the first error of a replayed script that means a write which this node cannot make."""
         if self.unapplied is None and is_unsupported_in_script(entry, error):
             self.unapplied = error
 

@@ -13,6 +13,7 @@ from shoal.node.resp.replies import CommandError
 from shoal.node.scripting.shebang import ScriptFlag
 from shoal.node.server.clients.access import AccessControl
 from shoal.node.server.clients.own_database import check_stays_in
+from shoal.node.server.emulation.emulation import Attempt
 from shoal.node.server.scripting.script_run import ScriptRun
 from shoal.node.server.state.command_entry import NOT_SERVED, UNKNOWN, CommandEntry
 from shoal.node.server.state.context import ServerContext
@@ -22,7 +23,8 @@ from shoal.node.server.state.session import Session
 
 WRONG_ARITY = "ERR Wrong number of args calling Redis command from script"
 
-_COMPATIBLE, _NO_WRITES = int(ScriptFlag.COMPATIBLE), int(ScriptFlag.NO_WRITES)
+_COMPATIBLE = int(ScriptFlag.COMPATIBLE)
+_NO_WRITES = int(ScriptFlag.NO_WRITES)
 _NO_CLUSTER = int(ScriptFlag.NO_CLUSTER)
 
 
@@ -30,9 +32,13 @@ class ScriptChecks:
     """Takes scripts through the closed gates of `gate_table.py`."""
 
     def __init__(self, context: ServerContext, session: Session, acl: AccessControl) -> None:
-        self._context, self._gates, self._session, self._acl = context, context.gates, session, acl
+        self._context = context
+        self._gates = context.gates
+        self._session = session
+        self._acl = acl
         rows = [(1 << at, gate, gate.script) for at, gate in enumerate(context.gates.table) if gate.script]
         self._rows = sorted(rows, key=lambda row: row[2].rank)
+        """The gates that concern scripts, each with its bit, in the order in which Redis checks scripts."""
         self.may_run_any_command = False
         """Set by DEBUG SET-DISABLE-DENY-SCRIPTS, for tests."""
 
@@ -49,7 +55,8 @@ class ScriptChecks:
     def check_call(self, run: ScriptRun, entry: CommandEntry, argv: Sequence[bytes]) -> None:
         """Raise CommandError if the script may not run this command."""
         if self._gates.emulation is not None and run.caller.is_application:
-            self._gates.emulation.check_name(entry.spec, argv, in_script=True)  # it precedes the arity
+            attempt = Attempt(run.caller, argv, is_in_script=True)
+            self._gates.emulation.check_name(entry.spec, attempt)  # it precedes the arity
         if not entry.min_args <= len(argv) <= entry.max_args:
             raise CommandError(WRONG_ARITY)
         if not entry.runs_in_scripts and not self.may_run_any_command:
@@ -62,6 +69,7 @@ class ScriptChecks:
         run.wrote |= entry.changes_data
 
     def _closed(self, run: ScriptRun, entry: CommandEntry, flags: int) -> list[tuple[Gate, InScript]]:
+        """The closed gates that apply to this script and a command with these flags. A replay passes all."""
         gates = self._gates
         if run.caller.is_replay:
             return []
@@ -69,12 +77,13 @@ class ScriptChecks:
         return [(gate, script) for bit, gate, script in self._rows if closed & bit and script.only_if(run)]
 
     def _error(self, gate: Gate, text: str) -> CommandError:
+        """Build a gate's error from `text`. SAME stands for the one that a client would get."""
         return CommandError(str(gate.refusal if text is SAME else text).format(gates=self._gates))
 
     def check_emulated_options(self, run: ScriptRun, entry: CommandEntry, argv: Sequence[bytes]) -> None:
         assert self._gates.emulation is not None
         if run.caller.is_application:
-            self._gates.emulation.check_options(entry.spec, argv, in_script=True)
+            self._gates.emulation.check_options(entry.spec, Attempt(run.caller, argv, is_in_script=True))
 
     def check_acl(self, run: ScriptRun, entry: CommandEntry, argv: Sequence[bytes]) -> None:
         self._acl.check_in_script(run.caller, entry.spec, argv)
@@ -87,7 +96,11 @@ class ScriptChecks:
         self._gates.interceptor.called_by_script(run.caller, self._session, entry, list(argv))
 
     def check_whole(self, run: ScriptRun, entry: CommandEntry, argv: Sequence[bytes]) -> None:
-        """A plain client takes the cluster for one server. Its script must not take one shard for all."""
+        """Refuse a command such as KEYS or DBSIZE in a plain client's script if it would see only one shard.
+
+        Such a client takes the cluster for one server. The command may run in a database above 0, on a node
+        that serves all slots, or with a pattern whose hash tag selects a slot of this node.
+        """
         served = self._gates.served
         if served is None or self._session.db.index or served.find(NOT_SERVED, 0, SLOT_COUNT) < 0:
             return
@@ -99,7 +112,12 @@ class ScriptChecks:
             )
 
     def check_slots(self, run: ScriptRun, entry: CommandEntry, argv: Sequence[bytes]) -> None:
-        """Undeclared keys must be served here too, and be in the script's slot unless it may cross slots."""
+        """Raise CommandError unless this node serves the keys of a script's command, declared or not.
+
+        They must also be in the script's one slot, unless it may cross slots. In a whole database, the home
+        slot decides instead of the keys. A key that MIGRATE may have copied (`in_doubt`) counts as present.
+        `paused_slots` are those that an atomic migration is handing over.
+        """
         run.wrote |= entry.changes_data  # as in Redis, even if it is refused here
         cluster = self._context.cluster
         keys = [argv[position] for position in entry.spec.key_positions(argv)]
@@ -142,10 +160,10 @@ class ScriptChecks:
 
 
 def _key_pattern(entry: CommandEntry, argv: Sequence[bytes]) -> bytes:
+    """The pattern of KEYS or of SCAN's MATCH, and `*` for any other command."""
     if entry.spec.name == "SCAN":
-        return {name.upper(): value for name, value in zip(argv[2::2], argv[3::2], strict=False)}.get(
-            b"MATCH", b"*"
-        )
+        options = {name.upper(): value for name, value in zip(argv[2::2], argv[3::2], strict=False)}
+        return options.get(b"MATCH", b"*")
     return argv[1] if entry.spec.name == "KEYS" else b"*"
 
 
@@ -168,6 +186,6 @@ def possible_flags(entry: CommandEntry) -> set[Flag]:
     """The flags that a command can have, whatever script it runs. EVAL_RO runs none that declares writes."""
     if not entry.script_at:
         return {entry.spec.flags}
-    declarations = range(2 * max(ScriptFlag))
+    declarations = range(2 * max(ScriptFlag))  # every combination of the flags
     allowed = [each for each in declarations if entry.is_write or each & (_COMPATIBLE | _NO_WRITES)]
     return {effective_flags(entry.spec.flags, declared) for declared in allowed}

@@ -73,8 +73,11 @@ class ScriptDebugger:
         self.commands: deque[Arguments] = deque()
         """Debugger commands that have not been handled yet."""
         self.has_user = True
+        """False once the user has disconnected, or has broken the protocol."""
         self.max_bytes = SHOWN_BYTES
+        """Longer values are trimmed. 0 means no limit."""
         self.hinted = False
+        """Whether the user knows that values are trimmed."""
         self._output: list[bytes] = []
         """Lines that have not been sent yet."""
 
@@ -93,10 +96,13 @@ class ScriptDebugger:
     def leave(self) -> None:
         """Detach the user. The script runs on without stopping."""
         self.has_user = False
-        self.steps, self.stop_requested, self.breakpoints = False, False, []
+        self.steps = False
+        self.stop_requested = False
+        self.breakpoints = []
         self._suspension.wake()
 
     def _flush(self) -> None:
+        """Send the collected lines to the user, as one array."""
         if not self.session.closing:
             self.session.send([Status(line.translate(_ONE_LINE)) for line in self._output])
         self._output = []
@@ -112,6 +118,10 @@ class ScriptDebugger:
     # --- the script's side -------------------------------------------------------------------------
 
     def stops_at(self, line: int) -> bool:
+        """Whether the script must stop before this line: for a step, a breakpoint or a kill.
+
+        Shows the reason.
+        """
         self.line = line
         run = self._calls.running
         if run is not None and run.killed:
@@ -128,6 +138,10 @@ class ScriptDebugger:
         return True
 
     def next_request(self) -> DebugRequest | None:
+        """While the script is stopped, handle the user's commands and wait for more.
+
+        Returns a request that only the interpreter can answer, or None when the script is to go on.
+        """
         self._flush()
         run = self._calls.running
         while run is not None and not run.killed:
@@ -150,10 +164,12 @@ class ScriptDebugger:
         if run is None or run.killed:
             return _KILLED
         # Time spent waiting for the user does not count towards the script's limit.
-        run.started_ns, run.is_busy = self._clock_ns(), False
+        run.started_ns = self._clock_ns()
+        run.is_busy = False
         return None
 
     def print_line(self, text: bytes) -> None:
+        """Show a value, trimmed to `max_bytes`. The first time, add a hint on how to see all of it."""
         if self.max_bytes and len(text) > self.max_bytes:
             self._output.append(text[: self.max_bytes] + b" ...")
             if not self.hinted:
@@ -169,12 +185,15 @@ class ScriptDebugger:
         self._show_line(line)
 
     def say(self, text: bytes) -> None:
+        """Show the output of `redis.debug`."""
         self._output.append(b"<debug> line %d: %b" % (self.line, text))
 
     def stop_soon(self) -> None:
+        """`redis.breakpoint`: stop before the next line."""
         self.stop_requested = True
 
     def command_called(self, argv: Arguments) -> None:
+        """While stepping, show a command that the script calls."""
         if self.steps:
             shown = b" ".join(argv[:SHOWN_ARGUMENTS])
             more = b" ... (%d more)" % (len(argv) - SHOWN_ARGUMENTS) if len(argv) > SHOWN_ARGUMENTS else b""
@@ -198,7 +217,8 @@ class ScriptDebugger:
             case b"h" | b"help":
                 self._output += HELP
             case b"l" | b"list":
-                around, context = _number(argv, 1), _number(argv, 2) if len(argv) > 2 else LINES_AROUND
+                around = _number(argv, 1)
+                context = _number(argv, 2) if len(argv) > 2 else LINES_AROUND
                 self._list(around if around > 0 else self.line, context)
             case b"w" | b"whole":
                 self._list(1, EVERYTHING)
@@ -223,11 +243,13 @@ class ScriptDebugger:
         return None
 
     def _list(self, around: int, context: int) -> None:
+        """Show the source lines within `context` lines of line `around`."""
         for line in range(1, len(self.lines) + 1):
             if abs(around - line) <= context:
                 self._show_line(line)
 
     def _show_line(self, line: int) -> None:
+        """Show a source line. `->` marks the one that is about to run, and `#` a breakpoint."""
         is_known = 0 < line <= len(self.lines)
         text = self.lines[line - 1] if is_known else b"<out of range source code line>"
         arrow = b"->" if line == self.line else b"  "
@@ -235,6 +257,7 @@ class ScriptDebugger:
         self._output.append(b"%b%b%-3d %b" % (arrow, mark, line, text))
 
     def _break(self, argv: Arguments) -> None:
+        """Handle `break`: list the breakpoints, or set or remove those in `argv`."""
         if not argv and not self.breakpoints:
             self._output.append(b"No breakpoints set. Use 'b <line>' to add one.")
         elif not argv:
@@ -267,6 +290,7 @@ class ScriptDebugger:
             self._list(number, 1)
 
     def _set_max_bytes(self, argv: Arguments) -> None:
+        """Handle `maxlen`: set the length at which values are trimmed, if one is given, and show it."""
         if len(argv) == 2:
             wanted = _number(argv, 1)
             self.max_bytes = max(wanted, MIN_SHOWN_BYTES) if wanted else 0

@@ -42,7 +42,9 @@ def human(reply: Reply, resp: int) -> bytes:
 def _read(data: bytes, at: int) -> tuple[bytes, int]:
     """Format the reply that starts at `at`. Also returns where it ends."""
     end = data.index(b"\r\n", at)
-    kind, rest, after = data[at : at + 1], data[at + 1 : end], end + 2
+    kind = data[at : at + 1]
+    rest = data[at + 1 : end]
+    after = end + 2
     match kind:
         case b"$" | b"=" if rest != b"-1":
             end = after + int(rest)
@@ -63,6 +65,7 @@ def _read(data: bytes, at: int) -> tuple[bytes, int]:
 
 
 def _read_many(kind: bytes, count: int, data: bytes, at: int) -> tuple[bytes, int]:
+    """Format the `count` elements of an array, a set or a map. Also returns where they end."""
     parts: list[bytes] = []
     for _ in range(count):
         part, at = _read(data, at)

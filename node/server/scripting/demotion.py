@@ -36,11 +36,15 @@ def may_write(run: ScriptRun, suspension: Suspension) -> bool:
 
 
 def cannot_be_undone(run: ScriptRun, suspension: Suspension) -> bool:
+    """Whether the suspended command has written, or is a transaction that may."""
     return run.wrote or _is_among_writes(run, suspension)
 
 
 def _is_among_writes(run: ScriptRun, suspension: Suspension) -> bool:
-    """The other commands of a transaction cannot be skipped, and are not checked again."""
+    """Whether the script is part of a transaction that may write.
+
+    The other commands of a transaction cannot be skipped, and are not checked again.
+    """
     return run.caller.in_exec and suspension.transaction_may_write
 
 

@@ -58,6 +58,7 @@ class Functions:
         self.by_name: dict[bytes, Function] = {}
         """Every function, by its name in lower case."""
         self.compiled_from: tuple[bytes, ...] = ()
+        """The keyspace's tuple of sources from which the libraries were compiled."""
 
     @property
     def memory_bytes(self) -> int:
@@ -115,6 +116,7 @@ class Functions:
     # --- the libraries after a change, or its error -------------------------------------------------
 
     def with_loaded(self, code: bytes, *, replace: bool) -> dict[bytes, Library]:
+        """Return the libraries as they would be after FUNCTION LOAD. Raises CommandError."""
         name, _ = split_header(code)
         libraries = self.libraries
         if name in libraries and not replace:
@@ -123,6 +125,10 @@ class Functions:
         return {**others, name: self._compile(code, others)}
 
     def without(self, *names: bytes) -> dict[bytes, Library]:
+        """Return the libraries as they would be after deleting these.
+
+        Raises CommandError for an unknown one.
+        """
         libraries = dict(self.libraries)
         for name in names:
             if libraries.pop(name, None) is None:
@@ -130,6 +136,7 @@ class Functions:
         return libraries
 
     def with_restored(self, codes: Iterable[bytes], *, flush: bool, replace: bool) -> dict[bytes, Library]:
+        """Return the libraries as they would be after FUNCTION RESTORE. Raises CommandError."""
         libraries = {} if flush else dict(self.libraries)
         for code in codes:
             name, _ = split_header(code)
@@ -140,12 +147,15 @@ class Functions:
         return libraries
 
     def _store(self, libraries: dict[bytes, Library]) -> None:
+        """Make these the server's libraries, and put their sources in the keyspace."""
         self._keyspace.functions = tuple(library.code for library in libraries.values())
         self._keyspace.changes += 1
         self._index(libraries)
 
     def _index(self, libraries: dict[bytes, Library]) -> None:
-        self._libraries, self.compiled_from = libraries, self._keyspace.functions
+        """Adopt these libraries as the compiled form of the keyspace's sources, and index their functions."""
+        self._libraries = libraries
+        self.compiled_from = self._keyspace.functions
         self.by_name = {
             name.lower(): function
             for library in libraries.values()
@@ -177,6 +187,7 @@ class Functions:
             return library
 
         def accept(registered: RegisteredFunction) -> bytes | None:
+            """Add a function that the library registers, or return the text of the error."""
             if not is_name(registered.name):
                 return BAD_NAME.encode()
             if registered.name in library.functions:

@@ -81,7 +81,15 @@ class ScriptApi:
         self._calls.session.resp = version
 
     def poll(self) -> bytes | None:
-        run, now_ns = self._calls.running, self._timer.clock_ns()
+        """Check the time limit.
+
+        The interpreter calls this regularly. Returns an error text to abort the script.
+
+        Beyond `busy-reply-threshold`, each call suspends the script for a turn, so that the node can answer
+        BUSY and receive SCRIPT KILL. A library that is being loaded is aborted after `LOAD_LIMIT_NS` instead.
+        """
+        run = self._calls.running
+        now_ns = self._timer.clock_ns()
         if run is None:
             began_ns = self.loading_since_ns
             return _LOAD_TIMEOUT if began_ns is not None and now_ns - began_ns > LOAD_LIMIT_NS else None
@@ -91,7 +99,8 @@ class ScriptApi:
             return None
         self._calls.publish()
         if not run.is_busy:
-            run.is_busy, run.is_ordinary = True, False
+            run.is_busy = True
+            run.is_ordinary = False
             self._log_slow(run, elapsed_ms)
         self._suspension.pause()
         if not run.killed:
@@ -102,13 +111,11 @@ class ScriptApi:
         return _KILLED
 
     def _log_slow(self, run: ScriptRun, elapsed_ms: int) -> None:
-        how, name = (
-            "FUNCTION" if run.script.is_function else "SCRIPT",
-            run.script.name.decode(errors="replace"),
-        )
+        kill_command = "FUNCTION" if run.script.is_function else "SCRIPT"
+        name = run.script.name.decode(errors="replace")
         text = (
             f"Slow script detected: still in execution after {elapsed_ms} milliseconds. You can try"
-            f" killing the script using the {how} KILL command. Script name is: {name}."
+            f" killing the script using the {kill_command} KILL command. Script name is: {name}."
         )
         self._context.log(Level.WARNING, text)
 
@@ -116,8 +123,10 @@ class ScriptApi:
         self._context.log(_LEVELS[level], text.decode("utf-8", "replace"))
 
     def set_repl(self, targets: int) -> None:
+        """`redis.set_repl`: choose where the script's next writes go. Compiled code cannot honor that."""
         if (run := self._calls.running) is not None:
-            run.targets, run.is_ordinary = targets, False
+            run.targets = targets
+            run.is_ordinary = False
 
     def cpu_seconds(self) -> float:
         return self._context.host.cpu_seconds()

@@ -34,30 +34,38 @@ class ScriptRun:
         self.spans_slots = spans_slots
         """Whether it is known to use several slots, and may."""
         self.is_ordinary = True
-        """Whether compiled code may run its commands. It knows no debugger, replay or `targets`."""
+        """Whether compiled code may run its commands.
+
+        It is cleared for what only Python implements: a script that is debugged, replayed or busy, or that
+        has called `redis.set_repl`.
+        """
         self.is_busy = False
         """Whether it has exceeded `busy-reply-threshold`."""
-        self.wrote = self.killed = False
+        self.wrote = False
+        """Whether it has called a write command, so that it can no longer be killed."""
+        self.killed = False
         self.is_abandoned = False
         """Whether a failover has killed it, instead of a client."""
         self.targets = EVERYWHERE
-        """Set by `redis.set_repl`."""
+        """Where its writes are propagated: to the AOF, the replicas or both. `redis.set_repl` sets it."""
 
     def begin(self, session: Session) -> None:
         """Give the session of the script's commands the database and the permissions of its caller."""
         caller = self.caller
         if not caller.in_exec:
             caller.time_us = None
-        session.db, session.resp = caller.db, 2
+        session.db = caller.db
+        session.resp = 2
         if (
             session._user is not caller._user  # the properties cost three times as much
             or session.restricted is not caller.restricted
             or session._is_replay is not caller._is_replay
         ):
-            session.user, session.is_replay = caller.user, caller.is_replay
+            session.user = caller.user
+            session.is_replay = caller.is_replay
 
     def cross_slots(self) -> bool:
-        """The script is about to use a second slot. Returns whether it may."""
+        """Return whether the script may use a second slot, and remember the answer in `spans_slots`."""
         name = "fcall" if self.script.is_function else "eval"
         self.spans_slots = self.caller.may_cross_slots(name) or bool(self.script.flags & _MAY_CROSS_SLOTS)
         return self.spans_slots

@@ -102,6 +102,7 @@ class Scripts:
         return effective_flags(entry.spec.flags, self._declared_flags(entry, argv[entry.script_at]))
 
     def _declared_flags(self, entry: CommandEntry, script: bytes) -> int:
+        """The flags that a script declares. `script` is its source, its digest or its function's name."""
         if entry.spec.name.startswith("FCALL"):
             function = self.functions.find(script)
             return function.flags if function is not None else _NO_FLAGS
@@ -144,6 +145,10 @@ class Scripts:
         return self.calls.unapplied
 
     def _execute(self, given: tuple[ScriptRun, int, Sequence[bytes]]) -> Reply:
+        """Run a script in its interpreter.
+
+        The one tuple has its record, its number of keys and its arguments.
+        """
         run, keys, arguments = given
         script = run.script
         execute = script.interpreter.run if self.calls.debugger is None else script.interpreter.debug
@@ -161,6 +166,7 @@ class Scripts:
         return self.suspension.run(caller, self._debug, (caller, body, run))
 
     def _debug(self, argument: tuple[Session, bytes, Callable[[], Reply]]) -> Reply:
+        """Call `run` with a debugger attached, and let that send the reply and close the connection."""
         caller, body, run = argument
         debugger = self.calls.debugger = ScriptDebugger(
             self.calls, self.suspension, self._timer.clock_ns, caller, body
@@ -219,6 +225,6 @@ class Scripts:
         return self.busy is not None and demotion.may_write(self.busy, self.suspension)
 
     def step_down(self) -> None:
-        """This cluster node has become a replica."""
+        """End a client's suspended script, because this cluster node has become a replica."""
         if self.busy is not None and not self.busy.caller.is_replay:
             demotion.abandon(self._context, self.busy, self.suspension)

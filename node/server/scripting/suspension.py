@@ -66,8 +66,9 @@ class Suspension:
         self.command: Arguments = []
         """The suspended command. See `set_command`."""
         self._unit: list[tuple[Route, bytes]] = []
-        """Its writes so far."""
+        """The writes that the suspended command has made so far."""
         self._now_ms = 0
+        """The Unix time that the suspended command sees, which stands still."""
         self._is_replaying = False
         self._began_ns = 0
         self.may_write: Callable[[], bool] = lambda: False
@@ -128,7 +129,9 @@ class Suspension:
             body, argument = switch_back(outcome)
 
     def _suspend(self, session: Session, began_ns: int) -> None:
-        self._session, self._began_ns = session, began_ns
+        """Set aside the state of a command that has paused for the first time, and make its client wait."""
+        self._session = session
+        self._began_ns = began_ns
         self._is_replaying = self._context.keyspace.is_replaying
         self._save_state()
         session.propagated = []
@@ -166,27 +169,35 @@ class Suspension:
 
     def resume(self) -> None:
         """Run the suspended command until it pauses again or finishes."""
-        worker, session = self._worker, self._session
+        worker = self._worker
+        session = self._session
         assert worker is not None and session is not None
-        keyspace, propagation, tracking = self._context.keyspace, self._runner.propagation, self._tracking
-        now_ms, keyspace.now_ms = keyspace.now_ms, self._now_ms
+        keyspace = self._context.keyspace
+        propagation = self._runner.propagation
+        tracking = self._tracking
+        now_ms = keyspace.now_ms
+        keyspace.now_ms = self._now_ms
         session.time_us = None  # a script may be waiting for TIME to advance; its keys still do not expire
-        outer = propagation.take_unit()
+        others_writes = propagation.take_unit()
         tracking.running = session
         with Replaying(keyspace, self._is_replaying):
             outcome = worker.switch()
         tracking.running = None
         self._save_state()
         keyspace.now_ms = now_ms
-        propagation.restore_unit(outer)
+        propagation.restore_unit(others_writes)
         if outcome is not PAUSED:
             self._finish(session, outcome)
 
     def _finish(self, session: Session, outcome: Reply | Raised) -> None:
-        runner, entry = self._runner, self._table.look_up(self.command)
+        """Complete a command that was suspended: propagate its writes, reply, and let its client go on."""
+        runner = self._runner
+        entry = self._table.look_up(self.command)
         assert entry is not None
         runner.propagation.restore_unit(self._unit)
-        self._is_worker_busy, self._session, self._unit = False, None, []
+        self._is_worker_busy = False
+        self._session = None
+        self._unit = []
         reply = runner.failed(entry, outcome.error) if isinstance(outcome, Raised) else outcome
         changes = self._context.keyspace.changes  # the commands that it ran have recorded their own
         runner.after_call(session, entry, self.command, changes, self._began_ns, is_resumed=True)

@@ -1,4 +1,4 @@
-"""The floor of the server: the state that all its parts share. It calls none of them.
+"""The lowest layer of the server: the state that all its parts share. It calls none of them.
 
 - `context.py` holds the configuration, the dataset, the clients and the pending `effects.py`. Start here.
 - `session.py` is one client. `client_state.py` and `transaction.py` define the records that it holds.

@@ -1,4 +1,4 @@
-"""Spares INFO the idle clients, of which there may be thousands.
+"""Tracks the clients that hold anything, so that INFO need not visit thousands of idle ones.
 
 The rule: a client is added whenever it gets input or output, and removed only between commands, if it holds
 nothing. It then cannot come to hold anything without input or output.
@@ -24,11 +24,15 @@ class ActiveClients:
         self._was_asked = False
 
     def all(self) -> set[Session]:
+        """Return the active clients, and have the next tick remove those that have become idle."""
         self._was_asked = True
         return self.sessions
 
     def tick(self) -> None:
-        """Remove the idle clients. That costs as much as a question, so it happens only after one."""
+        """Remove the idle clients.
+
+        That costs as much as an INFO, so it happens only after a call of `all`.
+        """
         if self._was_asked:
             self._was_asked = False
             self.sessions.difference_update([each for each in self.sessions if _holds_nothing(each)])

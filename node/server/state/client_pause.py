@@ -14,6 +14,7 @@ class Pause:
     """Three independent pauses. Each has a deadline on the steady clock, which is 0 while it is inactive."""
 
     operator_until_ms = FlagInput[int]()
+    """When CLIENT PAUSE ends."""
     failover_until_ms = FlagInput[int]()
     shutdown_until_ms = FlagInput[int]()
     """When a shutdown stops waiting for replicas."""
@@ -32,6 +33,7 @@ class Pause:
         self.until_ms = 0
         """The latest of the deadlines."""
         self.only_writes = True
+        """Whether CLIENT PAUSE lets reads pass. The other pauses always do."""
         self.on_client_pause: Callable[[], None] = lambda: None
 
     def _update_flags(self) -> None:
@@ -45,11 +47,12 @@ class Pause:
             self.only_writes = self.only_writes and only_writes
             self.operator_until_ms = max(self.operator_until_ms, until_ms)
         else:
-            self.only_writes, self.operator_until_ms = only_writes, until_ms
+            self.only_writes = only_writes
+            self.operator_until_ms = until_ms
 
     @property
     def next_end_ms(self) -> int:
-        """A shutdown ends its own pause."""
+        """When the next pause times out. A shutdown ends its own pause, so that one does not count."""
         return min(self.operator_until_ms or UNTIL_IT_ENDS, self.failover_until_ms or UNTIL_IT_ENDS)
 
     def expire(self, steady_ms: int) -> None:

@@ -80,6 +80,7 @@ class Forwarded(Protocol):
     """The commands of a plain client that other nodes have yet to answer. See `plain/client.py`."""
 
     has_received_all: bool
+    """Whether the client has closed its connection after every reply was delivered."""
 
     @property
     def is_waiting(self) -> bool: ...
@@ -170,8 +171,8 @@ class UnreceivedPops:
     """The numbers of a client's remembered pops. See `writes/pop_log.py`."""
 
     latest: list[int]
-    """Those since its last input."""
+    """The pops since the client's last input."""
     earlier: deque[tuple[int, list[int]]]
-    """The others. Their replies have left once this much of `queued_bytes` is sent."""
+    """The pops before that input. Their replies have left once this much of `queued_bytes` is sent."""
     queued_bytes: int = 0
     """All output since the first of these pops."""

@@ -22,7 +22,8 @@ NOT_SERVED, SERVED_IF_READONLY, SERVED_FOR_READS, SERVED = range(4)
 The writes to a slot that is being exported must also reach the migration's target.
 """
 
-ANY_SLOT, SEVERAL_SLOTS = SLOT_COUNT, SLOT_COUNT + 1
+ANY_SLOT = SLOT_COUNT
+SEVERAL_SLOTS = SLOT_COUNT + 1
 """Pseudo-slots for commands without keys (always served) and with keys in several slots (never served)."""
 
 
@@ -33,14 +34,21 @@ SUBSCRIPTIONS = frozenset(
     {"SUBSCRIBE", "PSUBSCRIBE", "SSUBSCRIBE", "UNSUBSCRIBE", "PUNSUBSCRIBE", "SUNSUBSCRIBE"}
 )
 
-_READONLY, _WRITE, _MAY_REPLICATE = int(Flag.READONLY), int(Flag.WRITE), int(Flag.MAY_REPLICATE)
-_DENYOOM, _NOSCRIPT, _NO_MULTI = int(Flag.DENYOOM), int(Flag.NOSCRIPT), int(Flag.NO_MULTI)
-_WRITES_OTHER_KEYS, _INCOMPLETE = int(Flag.WRITES_OTHER_KEYS), int(KeyUse.INCOMPLETE)
+_READONLY = int(Flag.READONLY)
+_WRITE = int(Flag.WRITE)
+_MAY_REPLICATE = int(Flag.MAY_REPLICATE)
+_DENYOOM = int(Flag.DENYOOM)
+_NOSCRIPT = int(Flag.NOSCRIPT)
+_NO_MULTI = int(Flag.NO_MULTI)
+_WRITES_OTHER_KEYS = int(Flag.WRITES_OTHER_KEYS)
+_INCOMPLETE = int(KeyUse.INCOMPLETE)
 
 _FOR_THE_NODE = frozenset({"FLUSHALL", "SWAPDB", "LOLWUT", "TRIMSLOTS", "CLUSTER|FLUSHSLOT", "PLAIN-FLUSH"})
+"""Commands that are flagged as reads or writes, but are not about the selected database."""
 _ALSO_DIRECT = frozenset(
     {"PING", "ECHO", "TIME", "PUBLISH", "SPUBLISH", "SCRIPT|EXISTS", "ACL|WHOAMI", "WAIT", "WAITAOF"}
     | {"CLIENT|ID", "CLIENT|GETNAME", "CLUSTER|KEYSLOT", "CLUSTER|MYID", "CLUSTER|SLOTS"}
+    | {"CLUSTER|COUNTKEYSINSLOT", "CLUSTER|GETKEYSINSLOT"}
     | {"CONFIG|GET", "COMMAND|COUNT", "LASTSAVE", "SLOWLOG|GET", "SLOWLOG|LEN", "LATENCY|LATEST"}
     | {"PUBSUB|NUMSUB", "PUBSUB|NUMPAT", "PUBSUB|CHANNELS", "PUBSUB|SHARDNUMSUB", "PUBSUB|SHARDCHANNELS"}
 )
@@ -91,6 +99,7 @@ class CommandEntry:
         self.spec = spec
         self.handler: Handler = self._import_and_call if isinstance(handler, LazyFunction) else handler
         self.skip = 2 if "|" in spec.name else 1
+        """How many leading arguments name the command. The handler gets the others."""
         self.min_args = spec.min_args
         self.max_args = spec.max_args
         self.flag_bits = flags = int(spec.flags)
@@ -102,6 +111,7 @@ class CommandEntry:
         self.is_metered = False
         """Whether calls count for their slot and keys. See `monitoring/traffic.py`."""
         self.is_write = bool(flags & (_WRITE | _MAY_REPLICATE))
+        """Whether it may be propagated. Unlike `changes_data`, this includes commands such as PUBLISH."""
         self.key_position = _single_key_position(spec)
         """The position of the only key or shard channel, 0 if there is none, or NO_SINGLE_KEY."""
         self.count_position = _count_position(spec)
@@ -166,7 +176,7 @@ class CommandEntry:
         return reply
 
     def slot(self, argv: Sequence[bytes]) -> int:
-        """The slot of all keys or shard channels that a command names."""
+        """Return the slot of a command's keys or shard channels, or ANY_SLOT or SEVERAL_SLOTS."""
         count_at = self.count_position
         position = count_at + 1 if count_at and argv[count_at] == b"1" else self.key_position
         if 0 < position < len(argv):
@@ -211,6 +221,7 @@ class CommandEntry:
 
 
 def _is_direct(spec: CommandSpec, flags: int) -> bool:
+    """Whether a command has no effect beyond keys, so that the compiled dispatcher can call its handler."""
     if spec.name in _ALSO_DIRECT:
         return True
     if spec.name == "MIGRATE" or spec.group == "scripting" or flags & _NO_MULTI:
@@ -226,14 +237,16 @@ def _uses_database(spec: CommandSpec, flags: int) -> bool:
 
 
 def _count_position(spec: CommandSpec) -> int:
+    """Return the position of `numkeys` if all keys directly follow it, as in ZUNION, and otherwise 0."""
     if len(spec.keys) != 1 or (count_at := spec.keys[0].count_at) is None:
         return 0
     keys = spec.keys[0]
-    follow = keys.keyword is None and keys.search is None and keys.first_key == count_at + 1
-    return keys.begin + count_at if follow else 0
+    keys_follow_count = keys.keyword is None and keys.search is None and keys.first_key == count_at + 1
+    return keys.begin + count_at if keys_follow_count else 0
 
 
 def _key_slice(spec: CommandSpec) -> slice | None:
+    """Return the slice of `argv` that has the keys, if it is counted from the end, as in MGET and BLPOP."""
     if len(spec.keys) != 1:
         return None
     keys = spec.keys[0]
@@ -243,6 +256,7 @@ def _key_slice(spec: CommandSpec) -> slice | None:
 
 
 def _single_key_position(spec: CommandSpec) -> int:
+    """Return the fixed position of a command's only key, 0 if it has no key, or else NO_SINGLE_KEY."""
     if not spec.keys:
         return 0
     first = spec.keys[0]

@@ -7,7 +7,7 @@ from copy import copy
 from functools import cache
 
 from shoal.node.commands.foreign_commands import REWORDINGS
-from shoal.node.commands.registry import COMMANDS
+from shoal.node.commands.registry import COMMANDS, with_opt_in_commands
 from shoal.node.commands.spec import CommandSpec, Handler
 from shoal.node.resp.parser import Arguments
 from shoal.node.resp.replies import CommandError, Encodable, Reply, quoted
@@ -32,7 +32,7 @@ class RenamingError(Exception):
 class CommandTable:
     """The commands of one server, after `rename-command`."""
 
-    def __init__(self, renamings: Iterable[Renaming]) -> None:
+    def __init__(self, renamings: Iterable[Renaming], *, emulates: bool = False) -> None:
         self.entries: dict[bytes, CommandEntry] = {}
         """Keyed by the name in lower case, in upper case, and in mixed spellings that clients have used."""
         self.subcommands: dict[bytes, dict[bytes, CommandEntry]] = {}
@@ -40,7 +40,7 @@ class CommandTable:
         """Containers that also run without a subcommand, such as COMMAND."""
         self.all_entries: list[CommandEntry] = []
         self._fixed_replies: dict[Callable[[], Reply], Encodable] = {}
-        self._add(COMMANDS)
+        self._add(with_opt_in_commands() if emulates else COMMANDS)
         for renaming in renamings:
             self._rename(renaming)
 
@@ -51,7 +51,8 @@ class CommandTable:
             return {name: entry for name, entry in entries.items() if is_kept(entry.spec.name)}
 
         table = copy(self)
-        table.entries, table._bare_containers = kept(self.entries), kept(self._bare_containers)
+        table.entries = kept(self.entries)
+        table._bare_containers = kept(self._bare_containers)
         table.subcommands = {name: some for name, each in self.subcommands.items() if (some := kept(each))}
         return table
 
@@ -67,7 +68,7 @@ class CommandTable:
         ]
 
     def fixed_reply(self, describe: Callable[[], Reply]) -> Encodable:
-        """A description of the commands or plug-ins, which stay the same. It is encoded only once."""
+        """Return the reply of `describe`, encoded only once for each protocol. It must never change."""
         if describe not in self._fixed_replies:
             self._fixed_replies[describe] = Encodable(cache(lambda protocol: encode(describe(), protocol)))
         return self._fixed_replies[describe]
@@ -111,13 +112,14 @@ class CommandTable:
                 shown = _quoted(argv[1], _MAX_QUOTED_LENGTH)
                 raise CommandError(b"ERR unknown subcommand %b. Try %b HELP." % (shown, name.upper()))
         elif argv[0] not in self.entries and len(self.entries) < 4 * len(COMMANDS):
-            self.entries[argv[0]] = entry
+            self.entries[argv[0]] = entry  # so that compiled code finds this spelling too
         if not entry.min_args <= len(argv) <= entry.max_args:
             entry.rejected_calls += 1
             raise CommandError(_wrong_arity(entry.spec.full_name))
         return entry
 
     def _add(self, specs: dict[bytes, CommandSpec]) -> None:
+        """Add an entry for each command and subcommand that has a handler."""
         for name, spec in specs.items():
             if spec.subcommands:
                 self.subcommands[name] = {
@@ -131,6 +133,7 @@ class CommandTable:
                 self.entries[name] = self.entries[name.upper()] = self._entry(spec, spec.handler)
 
     def _entry(self, spec: CommandSpec, handler: Handler) -> CommandEntry:
+        """Create and list this server's entry for a command, as a copy of the template that servers share."""
         template = _templates.get(spec.name)
         if template is None or template.spec is not spec:
             template = _templates[spec.name] = CommandEntry(spec, handler)
@@ -159,6 +162,7 @@ class CommandTable:
 
 
 def _unknown_command(argv: Arguments) -> bytes:
+    """Build Redis's error for an unknown command, which quotes about 128 bytes of the arguments."""
     shown = b""
     for argument in argv[1:]:
         if len(shown) >= _MAX_QUOTED_LENGTH:

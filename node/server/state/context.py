@@ -32,8 +32,9 @@ if TYPE_CHECKING:
     from shoal.cluster.machine import ClusterMachine
     from shoal.cluster.state.view import ClusterView
 
-STRANGER_LOG_INTERVAL_MS = 10_000
-MAX_WARNINGS, WARNING_MEMORY_MS = 256, 600_000
+UNAUTHENTICATED_LOG_INTERVAL_MS = 10_000
+MAX_WARNINGS = 256
+WARNING_MEMORY_MS = 600_000
 
 
 class NodeStopped(BaseException):
@@ -100,15 +101,20 @@ class ServerContext:
         """The clients to close once their output is sent."""
         self.awaiting_confirmation: dict[Session, int] = {}
         """In durable mode: the clients with held output, and the number of its pieces."""
-        self._next_stranger_log_ms = 0
+        self._next_unauthenticated_log_ms = 0
         self._warned_ms: dict[str, int] = {}
 
     def log(self, level: Level, text: str) -> None:
         self.effects.append(LogLine(level, text))
 
     def warn_once(self, text: str) -> None:
-        """For a failure that recurs at each retry. It is logged again only after a long absence."""
-        now_ms, warned = self.keyspace.steady_ms, self._warned_ms
+        """Log a warning, unless the same one has occurred in the last ten minutes.
+
+        This is for a failure that recurs at each retry. While `MAX_WARNINGS` texts are remembered, new ones
+        are dropped.
+        """
+        now_ms = self.keyspace.steady_ms
+        warned = self._warned_ms
         while warned and warned[oldest := next(iter(warned))] < now_ms - WARNING_MEMORY_MS:
             del warned[oldest]
         if warned.pop(text, None) is None:
@@ -157,15 +163,18 @@ class ServerContext:
 
     def drop(self, session: Session, reason: str = "") -> None:
         """Close a client at once, discarding its input and output. A reason is logged as a warning."""
-        if reason and (not session.must_authenticate or self._may_log_stranger()):
+        if reason and (not session.must_authenticate or self._may_log_unauthenticated()):
             self.log(Level.WARNING, f"Closing client {session.address}: {reason}")
         session.closing = True
         session.forget_input()
         self.effects.append(CloseSession(session))
 
-    def _may_log_stranger(self) -> bool:
-        """Limit the lines about unauthenticated clients, which could otherwise fill the disk."""
-        if self.keyspace.steady_ms < self._next_stranger_log_ms:
+    def _may_log_unauthenticated(self) -> bool:
+        """Whether a line about an unauthenticated client may be logged now.
+
+        Without a limit, they could fill the disk.
+        """
+        if self.keyspace.steady_ms < self._next_unauthenticated_log_ms:
             return False
-        self._next_stranger_log_ms = self.keyspace.steady_ms + STRANGER_LOG_INTERVAL_MS
+        self._next_unauthenticated_log_ms = self.keyspace.steady_ms + UNAUTHENTICATED_LOG_INTERVAL_MS
         return True

@@ -28,18 +28,22 @@ class CopyLimit:
     """The limit for one attempt at a job. Call `check` several times a second."""
 
     def __init__(self, context: ServerContext, job: CopyJob) -> None:
-        self._context, self._job = context, job
+        self._context = context
+        self._job = job
         self._failures = context.keyspace.copies.failures[job]
         self._taken_bytes = self._stalled_ms = 0
         self._checked_ms = context.keyspace.steady_ms
 
     def check(self, held_bytes: int, taken_bytes: int) -> str | None:
         """Return the reason if the job must be given up. `taken_bytes` is the receiver's total so far."""
-        config, keyspace = self._context.config, self._context.keyspace
+        config = self._context.config
+        keyspace = self._context.keyspace
         passed_ms = min(keyspace.steady_ms - self._checked_ms, MAX_COUNTED_MS)
         self._stalled_ms = self._stalled_ms + passed_ms if taken_bytes == self._taken_bytes else 0
-        self._checked_ms, self._taken_bytes = keyspace.steady_ms, taken_bytes
-        limit, seconds = config.maxmemory_copies or DEFAULT_LIMIT_BYTES, self._seconds_to_wait
+        self._checked_ms = keyspace.steady_ms
+        self._taken_bytes = taken_bytes
+        limit = config.maxmemory_copies or DEFAULT_LIMIT_BYTES
+        seconds = self._seconds_to_wait
         if held_bytes <= limit or self._stalled_ms < seconds * 1000:
             return None
         self._failures += 1
@@ -50,6 +54,10 @@ class CopyLimit:
 
     @property
     def _seconds_to_wait(self) -> int:
+        """How long the receiver may stall while the job is over the limit.
+
+        It doubles with each failed attempt.
+        """
         config = self._context.config
         if not config.maxmemory_copies:
             return config.repl_timeout

@@ -52,6 +52,7 @@ class DiskWatch:
         return not all(sync.is_done for sync in self._syncs)
 
     def begin(self, size: int, steady_ms: int) -> PendingSync:
+        """Register an fsync of `size` bytes. The caller sets `is_done` on the result when it returns."""
         self.advance(steady_ms)
         sync = PendingSync(size)
         self._syncs.append(sync)

@@ -25,6 +25,7 @@ from shoal.node.server.state.write_guard import WriteGuard
 READ_ONLY_REPLICA = "READONLY You can't write against a read only replica."
 SHARED_IN_TRANSACTION = "ERR This change needs other nodes, so it cannot run in a transaction"
 SAME = "the gate's refusal"
+"""In an `InScript`: the script gets the same error as a client."""
 _FLAG_TYPES = frozenset({bool, type(None), ReplyMode})
 
 
@@ -79,12 +80,25 @@ class Interceptor(Protocol):
     def answered(self, session: Session, reply: Reply) -> None: ...
 
 
+def has_keys_in_flight(gates: Gates) -> bool:
+    """The only `when` that may read `migrating_keys`. See `Gates.set_migrating_keys`."""
+    return bool(gates.migrating_keys)
+
+
 class Gates:
     """The conditions of one server. They also decide the keyspace's `owns_expiry` and `is_propagating`."""
 
-    is_primary = cluster_ok = last_save_ok = True
-    loading = is_primary_link_down = is_script_suspended = is_out_of_memory = False
-    has_monitors = measures_every_reply = has_backlog = is_aof_recording = False
+    is_primary = True
+    cluster_ok = True
+    last_save_ok = True
+    loading = False
+    is_primary_link_down = False
+    is_script_suspended = False
+    is_out_of_memory = False
+    has_monitors = False
+    measures_every_reply = False
+    has_backlog = False
+    is_aof_recording = False
     aof_error: str | None = None
     async_loading = False
     """Whether a replica is loading a snapshot while it still serves its old dataset."""
@@ -125,7 +139,7 @@ class Gates:
     delays_clients = False
     """Whether the primary of a single shard has a short outage, during which commands wait."""
     has_refused_command = False
-    """Whether it may have turned a command away since its outage stopped being short."""
+    """Whether it may have refused a command since its outage stopped being short."""
     demoted_ms: int | None = None
     """When this node last stopped being the primary of a single shard."""
 
@@ -144,7 +158,9 @@ class Gates:
     table: Sequence[Gate] = ()
 
     def __init__(self, table: Sequence[Gate], config: Config, keyspace: Keyspace) -> None:
-        self.config, self._keyspace, self._write_guard = config, keyspace, WriteGuard(keyspace)
+        self.config = config
+        self._keyspace = keyspace
+        self._write_guard = WriteGuard(keyspace)
         self.pause = Pause(self._update)
         self.count_good_replicas: Callable[[], int] = lambda: 0
         self.served = nothing_served() if config.cluster_enabled else None
@@ -154,12 +170,15 @@ class Gates:
         self.marker_requests: set[CommandEntry] = set()
         """The commands of this turn that need a marker even if they change nothing. No gate depends on it."""
         self._closed = -1
+        """The mask of the gates whose `when` holds or is absent."""
         self.on_proxy_gate_closed: Callable[[], None] = lambda: None
         """Called when a condition of the server closes a gate that is `on_proxy`."""
         self.of_proxy = sum([1 << index for index, gate in enumerate(table) if gate.on_proxy])
+        """The mask of the gates that are `on_proxy`."""
         self._closing: dict[tuple[CommandEntry, int], int] = {}
+        """The cache of `closing`."""
         self._closed_by_flags: dict[tuple[object, ...], int] = {}
-        """For clients whose conditions are all flags, as those of each new connection are."""
+        """The cache of `closed_for` for clients whose conditions are all flags, as a new one's are."""
         self._conditions = [(1 << index, gate.when) for index, gate in enumerate(table) if gate.when]
         self._of_clients = [(1 << index, gate.client) for index, gate in enumerate(table) if gate.client]
         for gate in table:
@@ -167,6 +186,7 @@ class Gates:
                 raise TypeError(f"the gate {gate.name!r} has no error for scripts")
             if isinstance(gate.refusal, str):
                 gate.refusal.format(gates=self)  # a stray brace must fail now, not when the gate closes
+        self._of_keys_in_flight = sum([bit for bit, holds in self._conditions if holds is has_keys_in_flight])
         self.table = table
         self.closing_exec = self.mask(lambda gate: gate.closes_exec)
         config.on_any_change(self._update)
@@ -174,14 +194,16 @@ class Gates:
     if not TYPE_CHECKING:  # or mypy would accept any name
 
         def __setattr__(self, name, value):
+            """Store a condition and, if it has changed, recompute the closed gates."""
             if getattr(self, name, self) != value:
                 object.__setattr__(self, name, value)
                 if self.table:  # `__init__` sets the inputs first
                     self._update()
 
     def _update(self) -> None:
+        """Recompute the closed gates, and what follows for expiry, propagation and the write guard."""
         opened = sum([bit for bit, holds in self._conditions if not holds(self)])
-        if self.of_proxy & ~opened & ~self._closed:
+        if self.of_proxy & ~opened & ~self._closed:  # a proxy's gate is closed now, and was open before
             self.on_proxy_gate_closed()
         object.__setattr__(self, "_closed", ~opened)
         if not self.is_script_suspended:  # a script ends under the rule that it began with
@@ -189,6 +211,13 @@ class Gates:
             self._keyspace.owns_expiry = self.is_primary and not self.pause.until_ms and not self.loading
         self._write_guard.protect(self.migrating_keys, self.paused_slots)
         self._keyspace.is_propagating = self.has_backlog or self.is_aof_recording or bool(self.exported_slots)
+
+    def set_migrating_keys(self, keys: frozenset[bytes]) -> None:
+        """Assign `migrating_keys` and update only its own gates, because each MIGRATE does this twice."""
+        closed = self._closed | self._of_keys_in_flight if keys else self._closed & ~self._of_keys_in_flight
+        object.__setattr__(self, "migrating_keys", keys)
+        object.__setattr__(self, "_closed", closed)
+        self._write_guard.protect(keys, self.paused_slots)
 
     def mask(self, is_wanted: Callable[[Gate], object]) -> int:
         return sum([1 << index for index, gate in enumerate(self.table) if is_wanted(gate)])
@@ -200,7 +229,7 @@ class Gates:
         return self._closed
 
     def closed_for(self, session: Session) -> int:
-        """The gates whose `client` holds."""
+        """The mask of the gates whose `client` holds or is absent. It is cached until the client changes."""
         if session.closed_gates is None:
             conditions = conditions_of(session)
             session.closed_gates = self._closed_by_flags.get(conditions)

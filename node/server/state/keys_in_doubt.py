@@ -28,6 +28,7 @@ class KeysInDoubt:
         return {key: shards for doubts in self.by_slot.values() for key, shards in doubts.items()}
 
     def add(self, doubts: Doubts) -> None:
+        """Put keys in doubt. The shards that may have a copy are added to those known already."""
         for key, shards in doubts.items():
             in_slot = self.by_slot.setdefault(key_slot(key), {})
             in_slot[key] = shards.union(in_slot.get(key, ()))

@@ -93,6 +93,10 @@ def check_none_leaving(gates: Gates, keys: Iterable[bytes] | None = ANY_KEY) -> 
 
 
 def _waits_for_migrate(gates: Gates, commands: Commands) -> bool:
+    """Whether the commands may write a key in flight.
+
+    If they may write any key, new MIGRATEs are held too.
+    """
     keys = keys_to_write(commands)
     if keys is ANY_KEY:
         gates.holds_migrate = True
@@ -103,18 +107,26 @@ def _waits_for_migrate(gates: Gates, commands: Commands) -> bool:
 def _waits_for_handoff(
     gates: Gates, session: Session, commands: list[tuple[CommandEntry, Arguments]]
 ) -> bool:
-    """A script may read any key. Once the handoff is overdue it runs, and each of its calls is checked."""
+    """Whether a request must wait for a slot handoff. Raises TRYAGAIN instead once that is overdue.
+
+    A script may read any key, so it waits for any handoff. Once the handoff is overdue it runs, and each of
+    its calls is checked.
+    """
     home_slot = session.home_slot
-    others = [(entry, argv) for entry, argv in commands if not entry.script_at or home_slot is not None]
-    is_affected = _is_affected(gates, home_slot, others, keys_of(session.transaction, *commands[0]))
+    checked_now = [(entry, argv) for entry, argv in commands if not entry.script_at or home_slot is not None]
+    is_affected = _is_affected(gates, home_slot, checked_now, keys_of(session.transaction, *commands[0]))
     if session.steady_ms < gates.handoff_deadline_ms:
-        return is_affected or len(others) < len(commands)
+        return is_affected or len(checked_now) < len(commands)
     if is_affected:
         raise CommandError(TRY_AGAIN)
     return False
 
 
 def _is_affected(gates: Gates, home_slot: int | None, commands: Commands, named: Iterable[bytes]) -> bool:
+    """Whether commands with the `named` keys may reach a slot that is paused for a handoff.
+
+    In a database with a home slot, that slot counts instead of the slots of the keys.
+    """
     if home_slot is None:
         return any(entry.writes_any_key for entry, _ in commands) or _is_any_paused(gates, named)
     is_paused = bool(gates.paused_slots >> home_slot & 1)

@@ -53,7 +53,10 @@ class LinkLogin:
         self._as_replica = as_replica
 
     def take_reply(self, error: str) -> None:
-        """`error` is empty unless the reply is one."""
+        """Count a reply to the login, and keep the first error. `error` is empty if the reply is none.
+
+        Except for a replica, it is no failure if the other node needs no password.
+        """
         self.awaited_replies -= 1
         if self._as_replica or not KnownError.NO_PASSWORD_SET.matches(error):
             self.refusal = self.refusal or error

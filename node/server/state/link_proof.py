@@ -25,7 +25,9 @@ from shoal.support.error_texts import KnownError
 if TYPE_CHECKING:
     from shoal.cluster.state.node import Node
 
-COMMAND, NONCE, TAG = b"LINK-PROOF", b"NONCE", b"TAG"
+COMMAND = b"LINK-PROOF"
+NONCE = b"NONCE"
+TAG = b"TAG"
 MAX_REPLY_BYTES = 4096
 
 DIFFERENT = "the two nodes do not have the same cluster-secret"
@@ -34,7 +36,10 @@ _REFUSAL = f"ERR {DIFFERENT}"
 
 
 def _signer(secret: str, nonces: bytes, *, is_dialler: bool) -> LinkSigner:
-    """The prefix makes these proofs useless on the bus."""
+    """Create the signer for one handshake.
+
+    The prefix makes these proofs useless on the bus.
+    """
     return LinkSigner(secret.encode("utf-8", "surrogateescape"), COMMAND + nonces, is_dialler=is_dialler)
 
 
@@ -43,7 +48,7 @@ def _first_secret(context: ServerContext) -> str:
 
 
 def from_hex(text: bytes) -> bytes:
-    """Empty if the text is invalid."""
+    """Decode hexadecimal text. Returns empty bytes if it is invalid."""
     try:
         return bytes.fromhex(text.decode("ascii"))
     except ValueError:
@@ -51,7 +56,10 @@ def from_hex(text: bytes) -> bytes:
 
 
 def is_expelled(context: ServerContext, node_id: str, secret: str | None) -> bool:
-    """Whether a link that began with `secret` must end. In a rotation, the bus still reaches the node."""
+    """Whether a link that began with `secret` must end, because that was removed and the node is gone.
+
+    If the secret was only rotated, the bus still reaches the node, and the link stays.
+    """
     if context.cluster is None or secret is None or secret in (context.config.cluster_secret or ("",)):
         return False
     node = context.cluster.view.nodes.get(node_id)
@@ -69,7 +77,9 @@ class LinkProof:
     """
 
     def __init__(self, context: ServerContext, peer: Node | None, *, has_invited: bool = False) -> None:
-        self._context, self._peer, self._has_invited = context, peer, has_invited
+        self._context = context
+        self._peer = peer
+        self._has_invited = has_invited
         self._address = _address_of(peer)
         self.secret = None if peer is None else _first_secret(context)
         self.is_pending = bool(self.secret)
@@ -79,7 +89,10 @@ class LinkProof:
         self._signer: LinkSigner | None = None
 
     def send(self, data: bytes) -> bytes:
-        """Return what to write now in place of `data`."""
+        """Return what to write now in place of `data`.
+
+        During the proof that is our nonce, and then nothing.
+        """
         if not self.is_pending:
             return data
         self._held += data
@@ -89,13 +102,18 @@ class LinkProof:
         return encode_command((COMMAND, NONCE, self._nonce.hex().encode()))
 
     def receive(self, data: bytes) -> bytes:
-        """Return what to write in answer."""
+        """Take the listener's reply to a step of the handshake, and return what to write next.
+
+        Its nonce is answered with our tag. Its tag, if valid, releases the held output. An error sets
+        `failure`, unless it comes from a member that is too old to know the command.
+        """
         if self.failure:
             return b""
         self._input += data
         if b"\n" not in data and len(self._input) < MAX_REPLY_BYTES:
             return b""
-        reply, self._input = self._input.rstrip(), b""
+        reply = self._input.rstrip()
+        self._input = b""
         if reply.startswith(b"-") and KnownError.UNKNOWN_COMMAND.matches(reply):
             return self._succeed() if self._is_earlier_member() else self._fail(UNPROVED)
         if reply.startswith(b"-"):
@@ -111,13 +129,16 @@ class LinkProof:
         return encode_command((COMMAND, TAG, self._signer.proof.hex().encode()))
 
     def _is_earlier_member(self) -> bool:
+        """Whether the bus shows the peer to be a member of a release that cannot prove the secret here."""
         peer = self._peer
         assert peer is not None
         is_there = peer.connected and _address_of(peer) == self._address
         return self._has_invited or (peer.lacks_link_proof and is_there)
 
     def _succeed(self) -> bytes:
-        held, self._held, self.is_pending = self._held, b"", False
+        held = self._held
+        self._held = b""
+        self.is_pending = False
         return held
 
     def _fail(self, reason: str) -> bytes:
@@ -134,6 +155,7 @@ def _address_of(node: Node | None) -> str:
 
 
 def answer_nonce(context: ServerContext, session: Session, theirs: bytes) -> bytes:
+    """Begin a proof: remember both nonces, and return ours. Raises CommandError if we have no secret."""
     if not context.config.cluster_secret:
         raise _refuse(context, session, DIFFERENT, _REFUSAL)
     ours = context.host.random_bytes(NONCE_BYTES)
@@ -142,8 +164,12 @@ def answer_nonce(context: ServerContext, session: Session, theirs: bytes) -> byt
 
 
 def answer_tag(context: ServerContext, session: Session, tag: bytes) -> bytes:
-    """Accept any of the secrets, so that they can be rotated one node at a time."""
-    nonces, session.nonces = session.nonces, b""
+    """Check the dialler's tag, mark the client as a member, and return our own tag. Raises CommandError.
+
+    Any of the secrets is accepted, so that they can be rotated one node at a time.
+    """
+    nonces = session.nonces
+    session.nonces = b""
     for secret in context.config.cluster_secret:
         if (signer := _signer(secret, nonces, is_dialler=False)).accepts(tag):
             session.member_secret = secret
@@ -160,7 +186,8 @@ def require_member(
     """
     if session.member_secret is not None or context.cluster is None:
         return
-    view, secret = context.cluster.view, _first_secret(context)
+    view = context.cluster.view
+    secret = _first_secret(context)
     if secret and not any(
         node.lacks_link_proof and sender in ("", node.id) and view.has_live_link(node)
         for node in view.others()

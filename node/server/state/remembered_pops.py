@@ -65,7 +65,7 @@ class RememberedPops:
             self.memory_bytes -= pop.memory_bytes
 
     def in_database(self, index: int) -> list[Pop]:
-        """Oldest first."""
+        """Return the pops from one database, oldest first."""
         return [pop for pop in self.by_number.values() if pop.database == index]
 
     def snapshot_fields(self) -> dict[bytes, bytes]:

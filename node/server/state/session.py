@@ -187,7 +187,7 @@ class Session(Call, ClientConditions):
         self.member_secret: str | None = None
         """Set once the client counts as a member: the `cluster-secret` of that moment, which may be empty."""
         self.nonces = b""
-        """Those of a proof that has begun. See `link_proof.py`."""
+        """The nonces of a LINK-PROOF exchange that has begun. See `link_proof.py`."""
         self.burst_bytes = 0
         """See `nacks.limit_burst`."""
         self.proxy_id = ""
@@ -205,10 +205,13 @@ class Session(Call, ClientConditions):
 
         self.blocked: Blocked | None = None
         self.forwarding: Forwarded | None = None
+        """For a client of the plain port: its commands that other nodes have yet to answer."""
         self.importing: SlotImport | None = None
+        """Set while this client is the source of a slot migration."""
         self.upstream: UpstreamConnection | None = None
         """If set, this is no client, and its input consists of replies."""
         self.last_entry: CommandEntry | None = None
+        """The command that is running or blocked, or else the last one that ran."""
         self.write_offset = 0
         """The replication offset after this client's last write, for WAIT."""
         self.told_readonly_ms = 0
@@ -246,12 +249,18 @@ class Session(Call, ClientConditions):
         self.no_evict = self.debugs_scripts = False
         if self.watched:
             self.unwatch()
-        self._user, self._authenticated = self._default_user, self._default_user.is_open
-        self._transaction, self._reply_mode = None, ReplyMode.ON
+        self._user = self._default_user
+        self._authenticated = self._default_user.is_open
+        self._transaction = None
+        self._reply_mode = ReplyMode.ON
         self._readonly = self._asking = self._no_touch = self.watched_changed = False
         self.user_changed()
 
     def _update_flags(self) -> None:
+        """Recompute what follows from the client's conditions.
+
+        Each assignment to a `FlagInput` calls this.
+        """
         self.restricted = self._user.is_limited and not self._is_replay
         self.must_authenticate = not (self._authenticated or self._default_user.is_open)
         self.closed_gates: int | None = None
@@ -303,12 +312,16 @@ class Session(Call, ClientConditions):
 
     def become(self, user: User) -> None:
         """Log in as `user`."""
-        self._user, self.authenticated = user, True
+        self._user = user
+        self.authenticated = True
         self.parser.restrict(False)
 
     @property
     def is_local(self) -> bool:
-        """A link does not show where its clients are."""
+        """Whether the client is on this machine.
+
+        A proxy's link never is, since its clients may be anywhere.
+        """
         return is_local_address(self.address) and not self._is_link
 
     @property
@@ -328,6 +341,7 @@ class Session(Call, ClientConditions):
 
     @property
     def is_migration_source(self) -> bool:
+        """Whether it counts as the source of a slot migration: it is diverted, and no plain client."""
         return self._divert is not None and not self.is_plain
 
     @property
@@ -336,7 +350,10 @@ class Session(Call, ClientConditions):
         return self.db.home_slot
 
     def await_receipt(self, number: int) -> None:
-        """Call this before the reply to a remembered pop is sent."""
+        """Note that the client has yet to acknowledge the remembered pop with this number.
+
+        Call this before the reply to a remembered pop is sent.
+        """
         if self.unreceived_pops is None:
             self.unreceived_pops = UnreceivedPops([], deque())
         self.unreceived_pops.latest.append(number)

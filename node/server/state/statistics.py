@@ -105,8 +105,12 @@ class Statistics:
             self.longest_turn_ns = longest_ns
 
     def count_error(self, error: CommandError) -> None:
-        """For INFO errorstats. Scripts can make up any number of codes, so theirs are limited."""
-        code, counts = error.code, self.error_counts
+        """Count an error by its code, for INFO errorstats.
+
+        Scripts can make up codes, so theirs are limited.
+        """
+        code = error.code
+        counts = self.error_counts
         if error.is_from_script:
             start = error.text[: MAX_ERROR_CODE_LENGTH + 1].replace(b"\r", b" ").replace(b"\n", b" ")
             word, space, _ = start.partition(b" ")  # as in the reply, a line break ends the code

@@ -21,40 +21,45 @@ RULE = "no command writes a key that is leaving this node"
 
 
 class WriteGuard(KeyObserver):
-    """Is subscribed only while keys are leaving, so that it costs nothing otherwise."""
+    """Observes the leaving keys. It is subscribed only while there are any, so it costs nothing otherwise."""
 
     changes = (Change.WRITTEN, Change.BOOKKEEPING)
     prefixes = ()
 
     def __init__(self, keyspace: Keyspace) -> None:
         self._keyspace = keyspace
-        self.exact_keys = self
         self._keys: frozenset[bytes] = frozenset()
         self._slots = 0
         self._has_whole_database = False
         """Whether one is leaving, so that a key's name says nothing."""
 
     def __contains__(self, key: object) -> bool:
+        """Whether a write to this key must be reported to `key_changed`, because the key may be leaving."""
         assert isinstance(key, bytes)
         is_in_slots = self._has_whole_database or bool(self._slots and self._slots >> key_slot(key) & 1)
         return is_in_slots or key in self._keys
 
     def protect(self, keys: frozenset[bytes], slots: int) -> None:
         """Set the leaving keys, and the slot set whose keys are all leaving."""
-        was_on, is_on = bool(self._keys or self._slots), bool(keys or slots)
+        if keys is self._keys and slots == self._slots:
+            return
         if slots != self._slots:
             self._has_whole_database = any(db.filed_under(slots) for db in self._keyspace.whole_databases)
-        self._keys, self._slots = keys, slots
-        if is_on and not was_on:
+        self._keys = keys
+        self._slots = slots
+        self.exact_keys = self if slots else keys  # a plain set costs each write no call of Python
+        if keys or slots:
             self._keyspace.observers.add(self)
-        elif was_on and not is_on:
+        else:
             self._keyspace.observers.discard(self)
 
     def key_changed(self, event: KeyEvent) -> None:
+        """Stop the node if the changed key is leaving, unless the write is replayed."""
         slot = self._keyspace.databases[event.database.index].slot_of(event.key)
         ensure(self._keyspace.is_replaying or not (event.key in self._keys or self._slots >> slot & 1), RULE)
 
     def keys_replaced(self, databases: Sequence[ObservedDatabase], cause: str) -> None:
+        """Stop the node if a command has flushed or swapped a database while keys are leaving."""
         own = self._keyspace.databases
         is_leaving = self._keys or any(own[each.index].filed_under(self._slots) for each in databases)
         ensure(self._keyspace.is_replaying or cause in ("sync", "reset") or not is_leaving, RULE)

@@ -41,7 +41,7 @@ def is_fatal(entry: CommandEntry, error: Exception) -> bool:
 
 
 class ChangingKeys:
-    """Stands among the snapshots during a call, so that each write announces its key before it begins."""
+    """A dummy snapshot. While it is registered, each write announces its key before it begins."""
 
     total = keys_written = copied = 0
 
@@ -53,7 +53,9 @@ class PlugInCalls:
     """Calls the code of plug-ins, and propagates what a failed call leaves behind."""
 
     def __init__(self, context: ServerContext, propagation: Propagation) -> None:
-        self._context, self._keyspace, self._propagation = context, context.keyspace, propagation
+        self._context = context
+        self._keyspace = context.keyspace
+        self._propagation = propagation
         self._marker = ChangingKeys()
 
     def guard(self, entries: Iterable[CommandEntry]) -> None:
@@ -63,6 +65,7 @@ class PlugInCalls:
                 entry.handler = partial(self._call_handler, entry.handler)
 
     def _call_handler(self, handler: Callable[..., Reply], session: Session, *arguments: bytes) -> Reply:
+        """Call the handler of a plug-in's command through `call`, or through `_replay` if it is replayed."""
         if self._keyspace.is_replaying:
             return self._replay(handler, session, *arguments)
         return self.call(session, handler, session, *arguments)
@@ -84,12 +87,20 @@ class PlugInCalls:
         return None if has_written and isinstance(reply, CommandError) else reply
 
     def call(self, session: Session, work: Callable[..., T], *arguments: object) -> T:
-        """Return or raise what `work` does."""
-        keyspace, marker = self._keyspace, self._marker
-        changes, stores = keyspace.changes, list(map(_store_of, keyspace.databases))
+        """Call a plug-in's `work`, and return or raise what it does.
+
+        If it raises, the keys that it has touched are propagated as they now are, unless it is an error reply
+        without any change. The node stops if that cannot repair the replicas: after a failed allocation, a
+        flush, a swap, or a change outside of keys.
+        """
+        keyspace = self._keyspace
+        marker = self._marker
+        changes = keyspace.changes
+        stores = list(map(_store_of, keyspace.databases))
         module_data_changes = keyspace.module_data_changes
         touched: dict[tuple[int, bytes], None] = {}
-        outer, keyspace.changing_keys = keyspace.changing_keys, touched
+        outer = keyspace.changing_keys
+        keyspace.changing_keys = touched
         keyspace.snapshots.append(marker)
         try:
             return work(*arguments)
@@ -109,6 +120,7 @@ class PlugInCalls:
             keyspace.changing_keys = outer
 
     def _record_keys(self, session: Session, keys: list[tuple[int, bytes]]) -> None:
+        """Propagate the present state of these (database, key) pairs in place of the failed command."""
         session.propagated = []
         try:
             for index, key in keys:
@@ -117,6 +129,7 @@ class PlugInCalls:
             self._context.stop("the propagation of a plug-in's failed command", error)
 
     def _record_key(self, database: Database, key: bytes) -> None:
+        """Mark a key as changed, and propagate the commands that restore its present value or delete it."""
         value = database.stored(key)
         if value is not None and is_empty(value):
             database.delete_hidden(key)  # no command can create an empty container

@@ -28,12 +28,17 @@ from shoal.node.server.state.remembered_pops import FIELD, Pop, parse_pop
 from shoal.node.server.state.session import Session
 from shoal.node.server.writes.propagation import Propagation
 
-RECORD, RECEIPT = PREFIXES = b"pop=", b"received="
+RECORD = b"pop="
+RECEIPT = b"received="
+PREFIXES = (RECORD, RECEIPT)
 POPS = frozenset({"LPOP", "RPOP", "LMPOP", "BLPOP", "BRPOP", "BLMPOP"})
 
 
 def leave_pops_to_python(table: CommandTable) -> None:
-    """Call this before the compiled dispatcher reads the table. It knows nothing of records."""
+    """Keep list pops out of the compiled dispatcher, which writes no records.
+
+    Call this before it reads the table.
+    """
     for entry in table.all_entries:
         if entry.spec.name in POPS:
             entry.is_direct = False
@@ -49,7 +54,9 @@ class PopLog(KeyObserver):
     changes = ()
 
     def __init__(self, context: ServerContext, propagation: Propagation, aof: AofState) -> None:
-        self._context, self._propagation, self._aof = context, propagation, aof
+        self._context = context
+        self._propagation = propagation
+        self._aof = aof
         self._pops = context.pops
         self.abandoned: Final[dict[int, None]] = {}
         """An ordered set of the records that no client of this node can answer for. On a replica, all."""
@@ -58,7 +65,9 @@ class PopLog(KeyObserver):
     # --- the clients of a primary ------------------------------------------------------------------
 
     def remember(self, session: Session, key: bytes, elements: Sequence[bytes], *, left: bool) -> None:
-        """Call this before the pop is propagated.
+        """Record the elements of a pop, and wait for the client's receipt.
+
+        Call this before the pop is propagated.
 
         A script, a transaction or a plug-in may store the elements elsewhere, so its pop is never undone.
         """
@@ -72,21 +81,33 @@ class PopLog(KeyObserver):
         session.await_receipt(pop.number)
 
     def input_arrived(self, session: Session) -> None:
-        """A link's input is that of its proxy, which sends receipts instead (`plain/receipts.py`)."""
+        """Take a client's new input as the receipt for the pops whose replies have left.
+
+        A link's input is that of its proxy, which sends receipts instead (`plain/receipts.py`).
+        """
         if not session.is_link:
             self._acknowledge_sent(session)
 
     def link_has_received(self, session: Session, *, all_but: int) -> None:
-        """The client behind a link has its pops, except for that many of the latest."""
+        """Settle the pops of a proxy's link, except for the latest `all_but`.
+
+        Its client has received them.
+        """
         if (pops := session.unreceived_pops) is not None:
             count = max(len(pops.latest) - all_but, 0)
-            numbers, pops.latest = pops.latest[:count], pops.latest[count:]
+            numbers = pops.latest[:count]
+            pops.latest = pops.latest[count:]
             self.settle(numbers)
             if not (pops.latest or pops.earlier):
                 session.unreceived_pops = None
 
     def _acknowledge_sent(self, session: Session) -> None:
-        """Input says nothing about a reply that is still here: the client may be pipelining."""
+        """Settle the client's pops whose replies have left the output buffer.
+
+        A plain client's go to their owner.
+
+        Input says nothing about a reply that is still here: the client may be pipelining.
+        """
         pops = session.unreceived_pops
         assert pops is not None
         if pops.latest:
@@ -102,10 +123,10 @@ class PopLog(KeyObserver):
             session.unreceived_pops = None
 
     def client_closed(self, session: Session) -> None:
-        """The client has ended its connection in order.
+        """Take the orderly close of a connection as the receipt for its pops, unless writes fail or wait.
 
-        That proves nothing while writes fail or wait. Celery then cannot record its job, drops it and closes
-        all of its connections.
+        During such an outage it proves nothing. Celery then cannot record its job, drops it and closes all of
+        its connections.
         """
         gates = self._context.gates
         has_outage = not gates.cluster_ok or gates.durability_problem or gates.cannot_confirm
@@ -113,14 +134,21 @@ class PopLog(KeyObserver):
             self._acknowledge_sent(session)
 
     def abandon(self, session: Session) -> None:
-        """The connection has ended, or this node is no longer its primary."""
-        pops, session.unreceived_pops = session.unreceived_pops, None
+        """Mark a client's unreceived pops as abandoned, so that they are pushed back.
+
+        Its connection has ended.
+        """
+        pops = session.unreceived_pops
+        session.unreceived_pops = None
         if pops is not None:
             numbers = [number for _, numbers in pops.earlier for number in numbers] + pops.latest
             self.abandoned.update({number: None for number in numbers if number in self._pops.by_number})
 
     def step_down(self) -> None:
-        """From now on, only the new primary's receipts count."""
+        """After a demotion, treat all records as abandoned.
+
+        Only the new primary's receipts count from now on.
+        """
         self.unwritten_receipts.clear()
         self.abandoned.clear()
         self.abandoned.update(dict.fromkeys(self._pops.by_number))
@@ -129,24 +157,33 @@ class PopLog(KeyObserver):
                 session.unreceived_pops = None
 
     def settle(self, numbers: Sequence[int]) -> None:
-        """These records are no longer needed."""
+        """End these records with a receipt, because their elements no longer need to be pushed back."""
         for number in numbers:
             self.abandoned.pop(number, None)
         self.unwritten_receipts.extend(numbers)
         self.write_receipts()
 
     def write_receipts(self) -> None:
-        """They wait for the end of a pause, during which the replication offset must not advance."""
+        """Drop the settled records and propagate one receipt for them, unless the node is paused or loading.
+
+        During a pause, the replication offset must not advance.
+        """
         gates = self._context.gates
         if self.unwritten_receipts and not (gates.pause.until_ms or gates.loading):
-            numbers, self.unwritten_receipts[:] = self.unwritten_receipts[:], []
+            numbers = self.unwritten_receipts[:]
+            self.unwritten_receipts.clear()
             self._forget(numbers)
             self._write(RECEIPT + b",".join(b"%d" % number for number in numbers))
 
     def _write(self, argument: bytes) -> None:
-        """A receipt must follow the writes with which a client has recorded its job."""
+        """Append a record or a receipt to the AOF and the replication stream.
+
+        Earlier writes are sent first, because a receipt must follow those with which a client has recorded
+        its job.
+        """
         self._propagation.flush()
-        command, stream = _command(argument), self._propagation.stream
+        command = _command(argument)
+        stream = self._propagation.stream
         if self._aof.is_recording:
             self._aof.pending.append(command)
         if stream.is_recording:
@@ -175,6 +212,7 @@ class PopLog(KeyObserver):
         return b"".join(_command(RECORD + pop.text) for pop in self._pops.by_number.values())
 
     def _adopt(self, text: bytes) -> None:
+        """Add a record from the primary or a file. No client here awaits it, so it counts as abandoned."""
         try:
             pop = parse_pop(text)
         except ValueError:
@@ -189,11 +227,15 @@ class PopLog(KeyObserver):
             self.abandoned.pop(number, None)
 
     def keys_replaced(self, databases: Sequence[ObservedDatabase], cause: str) -> None:
-        """Records share the fate of their database. Every node sees a flush or a swap for itself."""
+        """Drop the records of flushed or replaced databases, or move them along with a SWAPDB.
+
+        This is not propagated, because every node sees a flush or a swap for itself.
+        """
         indexes = [database.index for database in databases]
         pops = [pop for pop in self._pops.by_number.values() if pop.database in indexes]
         if cause == "swapdb":
             for pop in pops:
+                # Of the two swapped databases, the sum minus one index is the other index.
                 self._pops.by_number[pop.number] = pop._replace(database=sum(indexes) - pop.database)
             return
         numbers = [pop.number for pop in pops]

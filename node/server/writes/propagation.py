@@ -20,7 +20,9 @@ from shoal.node.server.state.command_entry import CommandEntry
 from shoal.node.server.state.session import Session
 from shoal.node.server.writes.replication_stream import ReplicationStream
 
-TO_AOF, TO_REPLICAS, EVERYWHERE = 1, 2, 3
+TO_AOF = 1
+TO_REPLICAS = 2
+EVERYWHERE = 3
 """Where a write goes. These are also the values of `redis.set_repl`."""
 
 Route = tuple[int, int, Sequence[bytes] | None]
@@ -39,12 +41,13 @@ class Propagation(KeyObserver):
         self._aof = aof
         self.stream = stream
         self.writes: list[bytes] = []
-        """Those of finished commands, then those of the running one."""
+        """The encoded writes of finished commands, then those of the running one."""
         self.unit: list[Route] = []
         """One route for each write of the running command. So those are the last `len(unit)` of `writes`."""
         self.database = 0
+        """The database of the finished writes."""
         self.writers: list[Session] = []
-        """The database and the clients of the finished writes."""
+        """The clients that made the finished writes."""
         self.targets = EVERYWHERE
         """Where `record` sends a command."""
         self.catch_up: Callable[[], None] | None = None
@@ -67,7 +70,8 @@ class Propagation(KeyObserver):
 
     def record(self, session: Session, argv: Sequence[bytes]) -> None:
         """Add the command that just ran, or what it asked to propagate instead."""
-        propagated, session.propagated = session.propagated, None
+        propagated = session.propagated
+        session.propagated = None
         if not self._aof.is_recording and (session.is_replay or not self.is_wanted):
             return
         if propagated is not AS_TYPED:
@@ -113,7 +117,8 @@ class Propagation(KeyObserver):
     def flush(self) -> None:
         """Send the writes of finished commands."""
         if self.catch_up is not None:
-            catch_up, self.catch_up = self.catch_up, None
+            catch_up = self.catch_up
+            self.catch_up = None
             catch_up()
         if self.writers:
             finished = len(self.writes) - len(self.unit)
@@ -153,8 +158,15 @@ class Propagation(KeyObserver):
             self.stream.append(((database, data),), data)
 
     def _send(self, rendering: Callable[[Operations], bytes]) -> None:
-        """Render only once if both targets get the same. A replica's own writes go only to its AOF."""
-        unit, rendered = self.take_unit(), b""
+        """Send the unit to a running export, the AOF and the replicas.
+
+        `rendering` joins its writes into bytes.
+
+        It is called only once if the AOF and the replicas get the same. A replica's own writes go only to its
+        AOF.
+        """
+        unit = self.take_unit()
+        rendered = b""
         if self.export is not None:
             for (database, _, argv), _ in unit:
                 if argv is not None:

@@ -59,7 +59,7 @@ def classify(table: CommandTable, error: CommandError, argv: Sequence[bytes]) ->
 
 
 def cause_of(entry: CommandEntry | None, error: CommandError) -> Cause:
-    """Apply the rule. Without an entry, the command is taken for a write."""
+    """Tell why a replayed command has failed. Without an entry, the command is taken for a write."""
     if error.is_from_script or (entry is not None and not _affects_data(entry)):
         return Cause.HARMLESS
     if error.is_conflict or error.code in _CONFLICT_CODES:

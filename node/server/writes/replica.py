@@ -40,19 +40,23 @@ class Replica:
         self.host = session.address.rpartition(":")[0].strip("[]")
         self.port = 0
         self.node_id = ""
-        """Its ID in the cluster. Only a replica that supports a handover sends it."""
+        """The replica's node ID. Only a replica that supports a handover sends it."""
         self.expected_primary = ""
         self.expected_shard = ""
         """The IDs of the cluster node that it means to follow and of its shard, if it sent them."""
         self.timeline = Timeline()
         self.ancestry = b""
+        """The replication histories that its data stems from, encoded as it sent them."""
         self.reads_fork = False
+        """Whether +CONTINUE with a new replication ID may name the last offset of the former one."""
         self.cluster_databases = 1
         self.has_whole_databases = self.reads_own_data = False
         self.term: Term | None = None
         """The term that it has promised, if it is in durable mode."""
         self.knows_end_mark = False
+        """Whether it reads a snapshot of unknown length that ends with a mark (`capa eof`)."""
         self.knows_second_id = False
+        """Whether +CONTINUE may name a new replication ID (`capa psync2`)."""
         self.knows_open_slots = False
         """Whether it accepts a propagated SETSLOT, as Shoal and Valkey 8 do."""
         self.valkey_version: tuple[int, ...] = ()
@@ -62,6 +66,7 @@ class Replica:
         self.reads_redis_8_8 = False
         self.reads_both_listpacks = False
         self.speaks_psync = True
+        """False if it has sent the old SYNC."""
         self.wants_snapshot_only = False
         self.skips_delay = False
         """Whether it cannot wait for `repl-diskless-sync-delay`, as a backup that has paused writes."""
@@ -118,7 +123,7 @@ class Replica:
 
     @property
     def loses_own_data(self) -> bool:
-        """Whether it could take over without the indexes of whole databases."""
+        """Whether it is an older cluster node, which would drop the search indexes of whole databases."""
         return bool(self.expected_primary) and not self.reads_own_data
 
     @property
@@ -136,6 +141,7 @@ class Replica:
         return self.session.out_bytes < MAX_UNSENT_SNAPSHOT_BYTES
 
     def await_snapshot(self, steady_ms: int) -> None:
+        """Note that the replica waits for a snapshot to start. It gets keep-alives meanwhile."""
         self.state = ReplicaState.PREPARING
         self._keep_alive_due_ms = steady_ms + KEEP_ALIVE_MS
 

@@ -49,6 +49,7 @@ class ReplicationStream:
         self.has_new_replica = False
         """Whether the next marker must be sent in full, because a replica may have ignored earlier ones."""
         self.confirmed_sequence = 0
+        """The number of the last marker that a write quorum has confirmed."""
 
     # --- writing -----------------------------------------------------------------------------------
 
@@ -156,7 +157,8 @@ class ReplicationStream:
         counts against its output buffer limit.
         """
         history = self.history
-        written, replica.last_catch_up_offset = history.offset - replica.last_catch_up_offset, history.offset
+        written = history.offset - replica.last_catch_up_offset
+        replica.last_catch_up_offset = history.offset
         if replica.next_offset is None or history.backlog is None or not replica.has_room:
             return
         part = history.backlog.read_from(replica.next_offset, CATCH_UP_BYTES_PER_TURN + written)
@@ -205,7 +207,8 @@ class ReplicationStream:
 
     def count_good_replicas(self) -> int:
         """Count the replicas that satisfy `min-replicas-max-lag`."""
-        steady_ms, max_lag = self._context.keyspace.steady_ms, self._context.config.min_replicas_max_lag
+        steady_ms = self._context.keyspace.steady_ms
+        max_lag = self._context.config.min_replicas_max_lag
         return sum(
             replica.is_online and replica.lag_seconds(steady_ms) <= max_lag for replica in self.attached
         )

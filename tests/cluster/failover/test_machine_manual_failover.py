@@ -82,16 +82,19 @@ def test_takeover_needs_no_votes_and_is_saved_before_it_is_announced() -> None:
     assert stage.comes_before(fx.PersistConfig, Ping)
 
 
-def test_the_primary_resumes_writes_after_the_timeout() -> None:
+def test_the_primary_resumes_writes_once_the_replica_has_answered_after_the_timeout() -> None:
     stage = Stage(A)
     stage.receive(D, ManualFailoverStart(stage.header(D)))
     stage.step(ev.WritesPaused(100))
     for _ in range(50):
-        stage.wait(100)
-        if stage.emitted(fx.ResumeWrites):
-            return
         stage.pongs(B, C, D, E)
-    raise AssertionError("writes were held back beyond the time given")
+        stage.wait(100)
+        assert not stage.emitted(fx.ResumeWrites)
+    link = stage.view.nodes[D].link
+    assert link is not None
+    stage.pongs(*[D] * (link.pings - link.pongs))
+    stage.wait(100)
+    assert stage.emitted(fx.ResumeWrites)
 
 
 def test_the_replica_gives_up_after_the_timeout() -> None:

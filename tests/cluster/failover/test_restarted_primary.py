@@ -73,10 +73,12 @@ def test_a_voter_that_turns_out_to_be_replaced_stops_counting() -> None:
 
 
 def test_a_successor_that_we_have_not_met_keeps_us_from_serving() -> None:
+    """That must last when the objections end, because their senders may stop."""
     stage = restart()
     answer(stage, B)
     stage.receive(B, Update(stage.header(B), 5, F, ALL_OF_A), inbound=True)
-    assert not serves_soon(stage)
+    assert not stage.view.myself.owns_slots
+    assert stage.view.slot_owner[0] is stage.view.nodes[F]
 
 
 def test_a_member_names_every_new_owner_even_before_it_can_connect() -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from shoal.cluster import events as ev
-from shoal.cluster.bus.messages import FailoverAuthRequest, Module
+from shoal.cluster.bus.messages import FailoverAuthRequest, Module, Update
 from shoal.cluster.nodes_conf.config_file import NodesConfError, format_config, parse_config
 from shoal.cluster.reports import cluster_info
 from shoal.cluster.state.voter_list import FIRST_LIST, MODULE_ID
@@ -222,3 +222,18 @@ def test_a_node_fails_although_a_new_one_takes_its_address_at_once(primaries, re
     world.until(lambda: all(host.sees(lost).fail for host in hosts))
     assert any(host.sees(lost).noaddr for host in hosts)
     world.until(lambda: all(host.view.state_ok for host in hosts))
+
+
+def test_the_claim_of_a_primary_that_is_down_is_not_repeated_with_each_list():
+    world = ClusterWorld()
+    hosts = small_cluster(world, shards=2, replicas=2)
+    absent, survivor, *_ = hosts
+    for host in hosts:
+        host.settings.replica_no_failover = True
+    world.crash(absent)
+    world.run(3000)
+    assert any(update.node == absent.id for update in survivor.sent(Update))
+    survivor.log.clear()
+    world.run(3000)
+    assert any(packet.module == MODULE_ID for packet in survivor.sent(Module))
+    assert not survivor.sent(Update)

@@ -53,10 +53,13 @@ def test_members_need_no_further_meet_to_prove_that_they_know_each_other(world):
     assert all(node.knows_us for host in world.hosts for node in host.view.others())
 
 
-def test_apart_from_the_pong_times_a_ping_examines_only_the_nodes_in_its_gossip(world, monkeypatch):
+@pytest.mark.parametrize("position", [0, -1], ids=["from a voter", "from a replica"])
+def test_apart_from_the_pong_times_a_ping_examines_only_the_nodes_in_its_gossip(world, monkeypatch, position):
     settle(world)
-    sender, receiver = world.hosts[:2]
+    sender = world.hosts[position]
+    receiver = world.hosts[1]
     world.run(1000)
+    world.until(lambda: sender.sent(Ping))
     routine = sender.sent(Ping)[-1]
     ping = Ping(MessageType.PING, routine.header, routine.gossip, routine.extensions)
     event = ev.MessageReceived(receiver.sees(sender).inbound_link, ping, sender.ip, receiver.ip)
@@ -71,7 +74,7 @@ def test_apart_from_the_pong_times_a_ping_examines_only_the_nodes_in_its_gossip(
     effects = receiver.machine.step(event, world.now_ms)
     receiver.machine.timer_deadline()
     assert [type(effect) for effect in effects] == [fx.Send]
-    assert len(examined) <= 2 * len(ping.gossip) + 3  # the sender, the receiver and its replica
+    assert len(examined) <= 2 * len(ping.gossip) + 4  # the sender, the receiver and their replicas
 
 
 def test_an_idle_node_needs_few_pings_but_a_silent_one_is_replaced_in_time(world):

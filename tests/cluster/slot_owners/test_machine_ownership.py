@@ -177,6 +177,28 @@ def test_an_update_about_a_replica_promotes_it() -> None:
     assert stage.view.nodes[D].is_primary and stage.view.nodes[D].slot_count == 5461
 
 
+def test_an_update_introduces_an_owner_and_gossip_brings_its_address() -> None:
+    stage = Stage(B)
+    stage.wait(10)
+    stage.receive(C, Update(stage.header(C), 6, F, ALL_OF_A))
+    assert stage.view.slot_owner[0] is stage.view.nodes[F]
+    stage.receive(C, stage.ping(C, gossip=(stage.entry(F, NodeFlag.FAIL),)))
+    assert [(dial.node, dial.ip) for dial in stage.emitted(fx.Connect)] == [(F, "10.0.0.6")]
+
+
+def test_an_outdated_update_introduces_no_node() -> None:
+    stage = Stage(B)
+    stage.receive(C, Update(stage.header(C), 1, F, ALL_OF_A))
+    assert F not in stage.view.nodes
+
+
+def test_an_update_does_not_bring_back_a_forgotten_owner() -> None:
+    stage = Stage(B)
+    stage.ask(ev.Forget(A))
+    stage.receive(C, Update(stage.header(C), 1, A, ALL_OF_A))
+    assert A not in stage.view.nodes
+
+
 def test_an_update_about_myself_is_ignored() -> None:
     stage = Stage(D)
     stage.receive(C, Update(stage.header(C), 6, D, ALL_OF_A))
@@ -430,6 +452,30 @@ def test_a_late_mark_that_names_a_replica_moves_to_its_primary() -> None:
     stage.step(ev.SlotChangedByPrimary(ev.SetSlotMigrating(5461, D)))
     stage.receive(D, stage.ping(D))
     assert stage.view.migrating[5461].id == A
+
+
+def test_a_promoted_replica_inherits_no_slot_that_has_left_its_shard() -> None:
+    """Slot 0 has gone to B and on to C. B's release and a late packet from A arrive before C's claim."""
+    stage = Stage(D)
+    stage.receive(B, stage.ping(B, config_epoch=4, slots=slots_to_bitmap([0, *range(5461, 10923)])))
+    stage.ask(ev.Failover(ev.FailoverMode.TAKEOVER))
+    stage.receive(B, stage.ping(B, config_epoch=4))
+    stage.receive(A, stage.ping(A), inbound=True)
+    assert stage.view.slot_owner[0] is stage.view.nodes[B]
+    stage.receive(C, stage.ping(C, config_epoch=5, slots=slots_to_bitmap([0, *range(10923, 16384)])))
+    assert stage.view.slot_owner[0] is stage.view.nodes[C]
+
+
+def test_a_promoted_replica_inherits_a_dropped_slot_that_its_primary_still_claims_when_asked() -> None:
+    stage = Stage(D)
+    stage.ask(ev.Failover(ev.FailoverMode.TAKEOVER))
+    stage.receive(B, stage.ping(B, slots=slots_to_bitmap(range(5462, 10923))))
+    imported = slots_to_bitmap(range(5462))
+    stage.receive(A, stage.ping(A, slots=imported), inbound=True)
+    assert stage.view.slot_owner[5461] is stage.view.nodes[B]
+    stage.wait(600)
+    stage.receive(A, stage.ping(A, MessageType.PONG, slots=imported))
+    assert stage.view.slot_owner[5461] is stage.view.myself
 
 
 def test_a_packet_from_before_a_promotion_does_not_undo_it() -> None:

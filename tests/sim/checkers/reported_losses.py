@@ -12,7 +12,7 @@ from shoal.cli.torture.history import Outcome
 from shoal.cluster.state.history import Tag
 from shoal.node.replication.history import NO_REPLID
 from shoal.node.replication.stream import GETACK, PING
-from tests.sim.checkers import Checker, Violation
+from tests.sim.checkers import Checker, Step, Violation
 from tests.sim.checkers.datasets import Append, appends_of, slot_of
 from tests.sim.nodes.node import Ending, Node
 
@@ -48,6 +48,8 @@ class LossesAreReported(Checker):
         self._syncs: dict[Node, Sync] = {}
         self._from_former_shards: dict[Node, set[Append]] = {}
         """What a node had when it changed shards. After a crash, its files may bring that back."""
+        self._dropped: dict[Node, list[tuple[int, set[Append]]]] = {}
+        """The copies that a replica has given up, by lineage. It may join another shard afterwards."""
 
     def ended(self, node: Node, ending: Ending) -> None:
         config = node.server.config
@@ -64,6 +66,11 @@ class LossesAreReported(Checker):
         stopped_at = self._stopped_at.get(node)
         if stopped_at is not None and replid != stopped_at.replid:
             self._forks.setdefault(replid, stopped_at)
+
+    def stepped(self, step: Step) -> None:
+        node = step.node
+        if step.empties and not node.server.is_primary:
+            self._dropped.setdefault(node, []).append((self.world.lineages.of(node), appends_of(node)))
 
     def promoted(self, node: Node) -> None:
         history = node.server.replication.history
@@ -85,6 +92,9 @@ class LossesAreReported(Checker):
         return Position(history.replid, offset)
 
     def replacing_dataset(self, node: Node, source: Node) -> None:
+        for lineage, appends in self._dropped.get(node, ()):
+            if lineage != self.world.lineages.of(source):
+                self._from_former_shards.setdefault(node, set()).update(appends)
         is_same_shard = self.world.lineages.of(node) == self.world.lineages.of(source)
         if not is_same_shard:
             self._from_former_shards.setdefault(node, set()).update(appends_of(node))

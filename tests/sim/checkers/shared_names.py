@@ -45,6 +45,8 @@ class Change:
     ended_ms: float = inf
     """When it got any reply, or its node had died."""
     is_refused: bool = False
+    has_missed_reset: bool = False
+    """Whether it had yet to run when its node was reset. A soft reset keeps the node's ID."""
 
 
 @dataclass
@@ -113,6 +115,7 @@ class SharedNames(Checker):
         self._in_use, self._numbers = self.names.copy(), count(1)
         self._started_ms: dict[Node, int] = {}
         self._edited = EditedUser("user", "edited")
+        self._unanswered: list[tuple[Node, Name, Change]] = []
 
     def burst(self) -> None:
         """What a node is told outside a cluster stays local."""
@@ -139,13 +142,14 @@ class SharedNames(Checker):
     def _send(self, node: Node, name: Name, change: Change) -> None:
         scheduler = self.world.scheduler
         name.changes.append(change)
+        self._unanswered.append((node, name, change))
 
         def note(replies: list[Any]) -> None:
-            outcome, has_left, replies = (
-                "unknown",
-                replies[:1] != [node_id] and node.id in replies,
-                replies[1:],
-            )
+            outcome = "unknown"
+            has_new_id = replies[:1] != [node_id] and node.id in replies
+            has_left = has_new_id or change.has_missed_reset
+            replies = replies[1:]
+            self._unanswered = [each for each in self._unanswered if each[2] is not change]
             if replies or not process.is_alive:
                 change.ended_ms = scheduler.now
             if replies and not (has_left or isinstance(replies[-1], hiredis.ReplyError)):
@@ -164,6 +168,10 @@ class SharedNames(Checker):
             self._started_ms[node] = self.world.scheduler.now
 
     def turned(self, node: Node) -> None:
+        if node.is_alive and len(node.view.nodes) == 1 and not node.view.size:
+            for receiver, name, change in self._unanswered:
+                if receiver is node and name is not self._edited and name.value_on(node) != change.value:
+                    change.has_missed_reset = True
         if node in self._started_ms and node.is_alive and node.server.shared_state.has_caught_up:
             started_ms = self._started_ms.pop(node)
             for name in self.names:

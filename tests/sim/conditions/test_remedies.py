@@ -16,6 +16,7 @@ from shoal.node.server.metrics.readiness import why_not_ready
 from tests.sim.conditions.asking import run_remedy, why
 from tests.sim.conditions.clusters import filled, replicas
 from tests.sim.durable.durable_shard import KEY, cut_replication, send
+from tests.sim.failover.stalled_candidate import win_unheard
 from tests.sim.failover.unfit_primary import ENDLESS, break_nodes_conf, fill_disks, logged, run_script, start
 from tests.sim.layout_runs import old_volumes
 from tests.sim.layout_runs.fleet import Fleet
@@ -393,6 +394,17 @@ def replica_that_was_cut_off_for_long():
     primary.kill()
     yield cluster, node
     assert run_remedy(cluster, node) == 0
+
+
+@provokes("open-election", advice="may have the newest copy")
+def candidate_that_has_won_unheard():
+    cluster, primary, _, voters = win_unheard()
+    for node in (primary, *voters):
+        node.start()
+    cluster.run(2 * cluster.nodes[0].server.config.cluster_node_timeout)
+    yield cluster, voters[0]
+    assert run_remedy(cluster, primary) == 0
+    cluster.run_until(lambda: primary.view.state_ok, "it serves")
 
 
 @provokes("stray-keys", advice="TRIMSLOTS RANGES 1 16000 16383")

@@ -6,7 +6,8 @@ import pytest
 
 from shoal.node.dataset.keyspace import Keyspace
 from shoal.node.persistence.rdb_loader import RdbLoader
-from tests.sim.nodes.cluster import NODE_TIMEOUT_MS, tag_of
+from tests.sim.durable.durable_shard import KEY
+from tests.sim.nodes.cluster import NODE_TIMEOUT_MS, Cluster, tag_of
 
 LONGER_THAN_THE_WAIT_MS = 8 * NODE_TIMEOUT_MS
 
@@ -17,6 +18,15 @@ FILES = {
     "aof of commands": {"appendonly": True, "aof_use_rdb_preamble": False},
 }
 each_kind_of_file = pytest.mark.parametrize("files", FILES.values(), ids=FILES)
+
+
+def start(files, **directives):
+    """Return the cluster, the first shard's primary and replica, and the two other voters."""
+    cluster = Cluster(1, (1, 0, 0), **files, **directives)
+    primary, replica, *voters = cluster.nodes
+    assert cluster.ask_all(primary, [("SET", KEY, "old"), ("WAIT", 1, 0)]) == ["OK", 1]
+    cluster.run(500)
+    return cluster, primary, replica, voters
 
 
 def fill(cluster, primary, slot, count):

@@ -13,19 +13,10 @@ from tests.sim.durable.durable_shard import (
     serving,
     shut_down,
 )
-from tests.sim.failover.restarts import kept_key_counts, lose_data_files, never_fail_over
+from tests.sim.failover.restarts import kept_key_counts, lose_data_files, never_fail_over, start
 from tests.sim.nodes.cluster import NODE_TIMEOUT_MS, Cluster
 
 any_files = pytest.mark.parametrize("files", [SNAPSHOTS, EVERYSEC], ids=["snapshot", "aof"])
-
-
-def start(files, **directives):
-    """Return the cluster, the first shard's primary and replica, and the two other voters."""
-    cluster = Cluster(1, (1, 0, 0), **files, **directives)
-    primary, replica, *voters = cluster.nodes
-    assert cluster.ask_all(primary, [("SET", KEY, "old"), ("WAIT", 1, 0)]) == ["OK", 1]
-    cluster.run(500)
-    return cluster, primary, replica, voters
 
 
 def start_single_shard(files):
@@ -442,40 +433,3 @@ def test_the_expiries_of_a_replaced_primary_do_not_make_its_copy_look_newer(file
     stop_in_turn(cluster, former, successor)
     start_nodes(successor, former)
     assert first_read(cluster) is None
-
-
-def test_pings_from_before_its_replacement_do_not_let_a_slow_primary_serve():
-    """The pings wait in its sockets while it starts, and the replies to its own are late."""
-    cluster, primary, replica, voters = start(EVERYSEC, cluster_node_timeout=5000, cluster_fast_failover="no")
-    shut_down(cluster, primary)
-    cluster.run(1000)
-    primary.start()
-    cluster.run(1)
-    primary.pause()
-    cluster.run(1500)
-    delay = cluster.network.cut([node.host for node in (replica, *voters)], [primary.host], one_way=True)
-    cluster.run_until(lambda: replica.view.myself.owns_slots, "the replica takes over")
-    primary.resume()
-    for _ in range(15):
-        cluster.run(100)
-        assert not primary.view.state_ok
-    cluster.network.heal(delay)
-    cluster.run_until(lambda: primary.view.myself.is_replica, "it follows")
-
-
-@pytest.mark.parametrize("pause_ms", [3000, 15_000], ids=["it wins late", "its votes expire"])
-def test_a_restarted_primary_takes_no_write_that_a_slow_candidate_would_discard(pause_ms):
-    cluster, primary, replica, _ = start(EVERYSEC, cluster_node_timeout=5000, cluster_fast_failover="no")
-    shut_down(cluster, primary)
-    cluster.run_until(
-        lambda: any("Starting a failover" in line for line in cluster.log[-5:]), "it asks", every_ms=1
-    )
-    replica.pause()
-    cluster.run(100)
-    primary.start()
-    cluster.run(pause_ms)
-    is_acknowledged = cluster.ask_all(primary, [("SET", KEY, "new")]) == ["OK"]
-    assert is_acknowledged == (pause_ms > 10_000)
-    replica.resume()
-    cluster.run(3000)
-    assert cluster.ask(cluster.owner_of(0), "GET", KEY) == ("new" if is_acknowledged else "old")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from copy import deepcopy
 from itertools import count
 
 import pytest
@@ -159,10 +160,13 @@ def test_no_copy_is_overwritten_and_only_a_cache_goes_on_without_one(is_cache):
 
 @pytest.mark.parametrize("files", [FILES["snapshot"], FILES["aof"]], ids=["snapshot", "aof"])
 def test_a_power_failure_at_any_disk_operation_leaves_a_copy(files):
+    cluster, primary, replica = shard_with_keys(**files)
+    stop(cluster, replica)
+    restart_empty_and_serve(cluster, primary)
+    files_at_stop = replica.storage.files
     for fatal in count():
-        cluster, primary, replica = shard_with_keys(**files)
-        stop(cluster, replica)
-        restart_empty_and_serve(cluster, primary)
+        replica.storage.files = deepcopy(files_at_stop)
+        replica.storage.write_back()
         operations = count()
 
         def fail(node, operation, fatal=fatal, operations=operations):
@@ -172,10 +176,14 @@ def test_a_power_failure_at_any_disk_operation_leaves_a_copy(files):
 
         replica.before_disk_change = fail
         replica.start()
-        cluster.run(1500)
+        cluster.run(1000)
+        cluster.ask_all(primary, [("SET", tag_of(0), 1), ("DEL", tag_of(0))])  # the replica saves nodes.conf
+        cluster.run(500)
         if replica.is_alive:
             assert fatal > 6
             return
         replica.start()
         wait_for_sync(cluster, primary, replica)
         assert set(kept_key_counts(replica)) == {10}
+        replica.kill()
+        cluster.run(100)

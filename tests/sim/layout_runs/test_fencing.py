@@ -9,7 +9,7 @@ from shoal.cluster.layout.desired_states import LayoutNotice
 from shoal.cluster.settings import Layout
 from shoal.cluster.slot_owners import outdated_handoffs
 from shoal.cluster.state.handoff_state import Stage
-from shoal.cluster.voters import fencing
+from shoal.cluster.voters import absent_owners, fencing
 from shoal.node.server.durable.confirmations import Confirmations
 from tests.sim.layout_runs.fleet import Fleet
 from tests.sim.layout_runs.scenarios import (
@@ -158,6 +158,7 @@ def test_detaching_is_undone_if_the_sibling_fails():
 @pytest.mark.parametrize(("has_rule", "by_key"), [(True, False), (True, True), (False, False)])
 def test_an_old_migration_does_not_win(monkeypatch, has_rule, by_key):
     """The target's replica misses the end of it, and is elected while the slot's next owner is down."""
+    monkeypatch.setattr(absent_owners, "send_claims", lambda *_: None)  # the voters would prevent it too
     if not has_rule:
         monkeypatch.setattr(outdated_handoffs, "is_latest", lambda context, handoff: True)
     fleet = Fleet(0, 6, Layout(5, 0), appendonly=True, cluster_replica_validity_factor=0).settle()

@@ -36,6 +36,7 @@ def take_each_new_sync_for_progress(patch: MonkeyPatch) -> None:
     appendonly=True,
     cluster_fast_failover="auto",
     needs=lambda options: min(options.replicas) > 0,
+    first_seed=36,
 )
 def await_a_primary_in_a_crash_loop(patch: MonkeyPatch) -> None:
     patch.setattr(fast_failover, "CRASH_LOOP_EXITS", inf)

@@ -20,7 +20,9 @@ from tests.sim.bugs import bug
 from tests.sim.migration.trial import LAYOUTS, SOURCE, TARGET, Trial, find_steps
 
 
-def handoff_bug(violation: str, layout: int, fault: str, host: str, message: bytes = b"GRANTED"):
+def handoff_bug(
+    violation: str, layout: int, fault: str, host: str, message: bytes = b"GRANTED", first_seed: int = 0
+):
     """The fault strikes a host at one of four steps after the message."""
     steps = cache(lambda number: find_steps(number, message, host))
 
@@ -28,7 +30,7 @@ def handoff_bug(violation: str, layout: int, fault: str, host: str, message: byt
         number = layout + seed // 4 * len(LAYOUTS)
         return Trial(number, fault, steps(number)[: 1 + seed % 4 * 3][-1])
 
-    return bug(violation, trial=trial)
+    return bug(violation, trial=trial, first_seed=first_seed)
 
 
 @bug("lost write", trial=lambda seed: Absence(7 + seed, replicas=1, is_owner_down=True, bumps=True))
@@ -86,7 +88,7 @@ def skip_the_fsync(patch: MonkeyPatch) -> None:
     patch.setattr(Journal, "confirm_data", Journal.wait_for_replicas)
 
 
-@handoff_bug("lost|stuck|duplicated", 5, "late-claim", TARGET)
+@handoff_bug("lost|stuck|duplicated", 5, "late-claim", TARGET, first_seed=26)
 def drop_records_early(patch: MonkeyPatch) -> None:
     patch.setattr(handoffs, "_uninformed", lambda context, handoff: [])
 

@@ -19,7 +19,7 @@ class Bus:
         network: Network,
         host: str,
         run: Callable[[Callable[[], None]], None],
-        on_events: Callable[[Iterable[Event]], None],
+        on_events: Callable[[Iterable[Event]], object],
         secrets: Callable[[], tuple[str, ...]] = tuple,
     ) -> None:
         self.secrets = secrets
@@ -63,8 +63,9 @@ class Bus:
         if socket := self.links.pop(effect.link, None):
             socket.close()
 
-    async def read_ready(self) -> None:
+    def read_ready(self) -> Iterable[float]:
         """Do nothing, because the events of a pause are reported before any task resumes."""
+        return ()
 
     def _end_batch(self) -> None:
         """Report the events that have arrived in this millisecond together."""

@@ -89,7 +89,7 @@ class Cluster:
         return [each.host for each in self.nodes]
 
     def _look_up(self, node: Node, process: Process) -> None:
-        """The work of `look_up_hostnames`."""
+        """The work of `HostnameLookups`."""
         driver = process.runtime.cluster_driver
         if not driver.is_quiescent:
             for name in sorted(node.cluster.machine.names_to_resolve(self.scheduler.now)):

@@ -25,6 +25,7 @@ from shoal.node.runtime.network.reactor import Reactor
 from shoal.node.runtime.network.upstream_connector import UpstreamConnector
 from shoal.node.runtime.network.without_epoll import READABLE
 from shoal.node.runtime.peer_task_driver import PeerTaskDriver
+from shoal.node.runtime.periodic import CHECKPOINT, Periodic
 from shoal.node.runtime.process.log import Log
 from shoal.node.server.config.config import Config
 from shoal.node.server.jobs.schedule import NEVER
@@ -253,6 +254,23 @@ class _Reactor(Reactor):
         self._process = process
         self._ready: list[tuple[int, int]] = []
 
+    def start_periodic(self, periodic: Periodic) -> None:
+        self.nursery.start_soon(self._run_periodic, periodic)
+
+    async def _run_periodic(self, periodic: Periodic) -> None:
+        """A simulated node has no event loop, so a task does the work of `PeriodicRunner`."""
+        for seconds in periodic.steps:
+            if seconds == CHECKPOINT:
+                await self._system.checkpoint()
+                continue
+            woken = self._system.Event()
+            periodic.on_wake = woken.set
+            if periodic.is_woken:
+                woken.set()
+            with self._system.move_on_after(seconds):
+                await woken.wait()
+            periodic.is_woken = False
+
     def turn(self, ready: Iterable[tuple[int, int]]) -> None:
         self._ready = list(ready)
         super().turn(self._ready)
@@ -321,7 +339,7 @@ class _Runtime(ClusterNodeRuntime):
             server, self.finish_turn, self.nursery, _NO_TLS, self.append_only.appender, self.system
         )
         server.end_loading()
-        self.nursery.start_soon(self._run_cron)
+        self.reactor.start_periodic(self._cron)
         self._process.node.listen()
         self.finish_turn()
 

@@ -19,8 +19,8 @@ from tests.sim.migration.planted_bugs import leave_a_database_behind
 from tests.sim.plain.trial import Trial
 
 
-def episode_bug(episode: str, violation: str):
-    return bug(f"^({violation})", trial=lambda seed: Trial(seed, episode))
+def episode_bug(episode: str, violation: str, first_seed: int = 0):
+    return bug(f"^({violation})", trial=lambda seed: Trial(seed, episode), first_seed=first_seed)
 
 
 @episode_bug("migration", "lost|mismatch|missed|conflict")
@@ -82,7 +82,7 @@ def leave_out_the_fence(patch: MonkeyPatch) -> None:
     patch.setattr(Dispatcher, "execute_here", lambda *args: args[-1] == [FENCE] or execute(*args))
 
 
-@episode_bug("lost-writes", "overstated")
+@episode_bug("lost-writes", "overstated", first_seed=2)
 def wait_across_a_failover(patch: MonkeyPatch) -> None:
     """WAIT asks whichever node is the primary now."""
     wait = blocking_commands.wait_for_replicas
@@ -117,6 +117,6 @@ def close_links_in_order(patch: MonkeyPatch) -> None:
     patch.setattr(upstream_connector, "_reset_on_close", lambda sock, is_wanted: None)
 
 
-@episode_bug("connections", "lost: the jobs")
+@episode_bug("connections", "lost: the jobs", first_seed=4)
 def take_input_on_a_link_as_a_receipt(patch: MonkeyPatch) -> None:
     patch.setattr(PopLog, "input_arrived", PopLog._acknowledge_sent)

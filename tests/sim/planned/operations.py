@@ -170,7 +170,8 @@ class Operator:
     def _is_stopping(self, node: Node) -> bool:
         """Whether the node is shutting down, or a SHUTDOWN may be on its way there."""
         asked_ms = self._asked_to_stop_ms.get(node, 0)
-        return node.is_stopping or self._cluster.scheduler.now < asked_ms + 10
+        is_unread = node.process.is_paused and asked_ms >= node.started_ms
+        return node.is_stopping or is_unread or self._cluster.scheduler.now < asked_ms + 10
 
     def _stop(self, nodes: Nodes, restart_after_ms: int | None = None) -> None:
         """Stop one of the nodes. None gets a second request, because that would force it."""

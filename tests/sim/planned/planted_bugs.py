@@ -7,17 +7,19 @@ from collections.abc import Callable
 from pytest import MonkeyPatch
 
 from shoal.cli.repair.slot_repair import Repairer
-from shoal.cluster.failover import election
-from shoal.cluster.health import clean_stops
+from shoal.cluster.failover import election, manual_failover
+from shoal.cluster.health import clean_stops, cluster_state
+from shoal.cluster.membership import gossip
 from shoal.node.runtime.shutdown import ShutdownSequence
 from shoal.node.server.obligations import Obligations
 from tests.sim.bugs import Plant, bug
+from tests.sim.planned.stalls import StalledTrial
 from tests.sim.planned.trial import Trial
 
 
-def planned_bug(violation: str, *only: str) -> Callable[[Plant], Plant]:
+def planned_bug(violation: str, *only: str, first_seed: int = 0) -> Callable[[Plant], Plant]:
     """The trials aim only at the operation or the pending work that provokes the bug."""
-    return bug(violation, trial=lambda seed: Trial(seed, only))
+    return bug(violation, trial=lambda seed: Trial(seed, only), first_seed=first_seed)
 
 
 @planned_bug("^(lost write|undone)", "restart_cluster")
@@ -25,7 +27,7 @@ def exit_without_a_snapshot(patch: MonkeyPatch) -> None:
     patch.setattr(ShutdownSequence, "_should_save", lambda shutdown, request: False)
 
 
-@planned_bug("^(lost write|undone)", "stop_primary", "stopped_replica")
+@planned_bug("^(lost write|undone)", "stop_primary", "stopped_replica", first_seed=1)
 def elect_a_replica_behind_a_stopped_primary(patch: MonkeyPatch) -> None:
     patch.setattr(clean_stops, "is_behind", lambda context: False)
     patch.setattr(clean_stops, "reason_to_deny", lambda candidate, primary, header: None)
@@ -41,9 +43,23 @@ def always_wait_for_a_stopped_primary(patch: MonkeyPatch) -> None:
     patch.setattr(election, "_needs_failover", lambda context, primary, is_manual: is_manual)
 
 
-@planned_bug("^not converged.* is open on", "restart_primary", "open_slot")
+@planned_bug("^not converged.* is open on", "restart_primary", "open_slot", first_seed=3)
 def leave_slots_open(patch: MonkeyPatch) -> None:
     async def repair_nothing(repairer: Repairer, repairs: object) -> None:
         pass
 
     patch.setattr(Repairer, "execute", repair_nothing)
+
+
+LOSS = "^(lost write|undone)|discards writes"
+
+
+@bug(LOSS, trial=lambda seed: StalledTrial(seed, ("start", "election")), first_seed=9)
+def serve_while_a_slow_candidate_may_win(patch: MonkeyPatch) -> None:
+    patch.setattr(cluster_state, "_may_be_slow", lambda replica: False)
+    patch.setattr(gossip, "_has_open_vote", lambda context, primary: False)
+
+
+@bug(LOSS, trial=StalledTrial, first_seed=63)
+def resume_writes_at_the_deadline(patch: MonkeyPatch) -> None:
+    patch.setattr(manual_failover, "_owes_reply", lambda context, node: False)

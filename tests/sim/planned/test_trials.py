@@ -8,6 +8,7 @@ import pytest
 
 from tests.sim.bugs import bugs_of
 from tests.sim.planned.coverage import PAIRS, SEEDS_FOR_ALL_PAIRS, report_coverage
+from tests.sim.planned.stalls import StalledTrial
 from tests.sim.planned.trial import Trial
 from tests.sim.runs import Settings, is_found
 
@@ -20,6 +21,10 @@ def test_planned_operations_lose_nothing(seed):
 @pytest.mark.parametrize("seed", range(2))
 def test_planned_operations_lose_nothing_in_durable_mode(seed):
     Trial(seed, is_durable=True).run()
+
+
+def test_planned_operations_lose_nothing_on_slow_machines():
+    StalledTrial(21).run()
 
 
 @pytest.mark.parametrize("bug", bugs_of("planned"))

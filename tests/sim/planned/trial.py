@@ -60,6 +60,7 @@ class Trial:
     def __init__(self, seed: int, only: Sequence[str] = (), *, is_durable: bool = False) -> None:
         self._rng = Random(f"{seed} schedule")
         self._pairs = assigned_pairs(seed, ASSIGNED_PAIRS)
+        self._risky_pairs = RISKY_PAIRS
         if only:
             self._pairs = self._rng.choices([pair for pair in PAIRS if set(only) <= set(pair)], k=EPISODES)
         turns_aof_on = any(
@@ -155,12 +156,15 @@ class Trial:
     # --- the schedule ------------------------------------------------------------------------------
 
     def _run_episodes(self) -> Steps:
-        pairs = self._pairs + self._rng.sample(RISKY_PAIRS, EPISODES - len(self._pairs))
+        pairs = self._pairs + self._rng.sample(self._risky_pairs, EPISODES - len(self._pairs))
         self._rng.shuffle(pairs)
         self._workload.burst(self._options.busy_slots, 6)
         yield self._options.tick_ms
         for pair in pairs:
             yield from self._run_episode(pair)
+        yield from self._end()
+
+    def _end(self) -> Steps:
         yield from self._recover()
         yield from Ending(self.cluster, self._operator, self._terminal, self._workload).run()
 

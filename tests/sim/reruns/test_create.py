@@ -239,7 +239,7 @@ def test_the_advised_failover_works_at_any_time_with_the_timeouts_of_compose(del
     cluster = Cluster(0, (1, 1, 1), appendonly=True, cluster_node_timeout=5000)
     cluster.ask(cluster.nodes[0], "SET", KEY, 1)
     cluster.run(2000)
-    for node in reversed(cluster.nodes):  # the replicas leave early, so they ask for votes in vain
+    for node in reversed(cluster.nodes):  # the replicas leave early, so their elections fail
         cluster.connect(node).send(("SHUTDOWN",))
         cluster.run(100)
     cluster.run_until(lambda: not cluster.alive, "all nodes have stopped")

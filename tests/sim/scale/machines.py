@@ -97,6 +97,7 @@ class Machines:
         for number, node in enumerate(host.view.nodes.values(), 1):
             if not node.is_myself:
                 node.link = host.view.links[number] = Link(number, node, created_ms, connected=True)
+                node.link.has_input = True
                 node.was_connected = node.extensions_supported = node.has_our_extensions = True
                 node.tracks_data_age = node.allows_early_replacement = True
                 age_ms = self.rng.randrange(settings.node_timeout_ms // 10)

@@ -62,7 +62,7 @@ def never_save(patch: MonkeyPatch) -> None:
     patch.setattr(Store, "save", lambda store: None)
 
 
-@bug("undone|revived|shared state", feature="shared", fault="kill", appendonly=False)
+@bug("undone|revived|shared state", feature="shared", fault="kill", appendonly=False, first_seed=40)
 def trust_the_libraries_of_the_dataset(patch: MonkeyPatch) -> None:
     """A primary applies only the entries that arrive while it may write."""
     apply = SharedLibraries.apply

@@ -21,16 +21,22 @@ IN_ONE_DICT = 16
 IN_BUCKET = 8
 
 
-class Hashing:
-    """Replaces `hash` in wide tables.
+class Hashing(dict[bytes, int]):
+    """The hash of each key, computed on first use. It replaces `hash` in wide tables.
 
     Python's hashes differ between processes, so a failing example could not be reproduced.
     """
 
-    secret = b""
+    _secret = b""
 
-    def __call__(self, key: bytes) -> int:
-        return int.from_bytes(blake2b(key, digest_size=8, key=self.secret).digest(), "little", signed=True)
+    def use_secret(self, secret: bytes) -> None:
+        self._secret = secret
+        self.clear()
+
+    def __missing__(self, key: bytes) -> int:
+        digest = blake2b(key, digest_size=8, key=self._secret).digest()
+        self[key] = int.from_bytes(digest, "little", signed=True)
+        return self[key]
 
 
 HASHING = Hashing()
@@ -56,7 +62,7 @@ def low_limits() -> Iterator[None]:
             for name, value in values.items():
                 patch.setattr(module, name, value)
         for module in (table, extendible_hashing):
-            patch.setattr(module, "hash", HASHING, raising=False)
+            patch.setattr(module, "hash", HASHING.__getitem__, raising=False)
         patch.setattr(hash_shapes, "_shapes", {(): hash_shapes.NO_FIELDS})
         patch.setattr(hash_shapes, "_seen", set())
         yield

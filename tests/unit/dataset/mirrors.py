@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 from shoal.node.dataset.digest import contents_digest
 from shoal.node.dataset.keyspace import Keyspace
 from shoal.node.dataset.observers import KeyEvent, KeyIndex, KeyObserver
 from shoal.node.dataset.types.hashes import HashValue
 from shoal.node.dataset.types.lists import ListValue
+from shoal.node.dataset.types.values import Value
 
 
 class Mirror(KeyIndex):
@@ -52,9 +55,15 @@ class EventMirror(KeyObserver):
 
 
 def rebuilt(subscriber: KeyIndex | KeyObserver, database) -> dict[bytes, int]:
+    return {key: contents_digest(value) for key, value in _followed_by(subscriber, database.items()).items()}
+
+
+def _followed_by(
+    subscriber: KeyIndex | KeyObserver, items: Iterable[tuple[bytes, Value]]
+) -> dict[bytes, Value]:
     return {
-        key: contents_digest(value)
-        for key, value in database.items()
+        key: value
+        for key, value in items
         if key.startswith(tuple(subscriber.prefixes)) and isinstance(value, subscriber.types or object)
     }
 
@@ -71,6 +80,10 @@ class Mirrors:
 
     def check(self) -> None:
         for database in self._keyspace.databases:
-            assert self.events.digests[database.index] == rebuilt(self.events, database)
-            for index in map(database.index_of, self._indexes):
-                assert index.digests == rebuilt(index, database), type(index).__name__
+            items = list(database.items())
+            digests = {key: contents_digest(value) for key, value in items}
+            recorded = [(self.events, self.events.digests[database.index])]
+            recorded += [(index, index.digests) for index in map(database.index_of, self._indexes)]
+            for subscriber, found in recorded:
+                expected = {key: digests[key] for key in _followed_by(subscriber, items)}
+                assert found == expected, type(subscriber).__name__

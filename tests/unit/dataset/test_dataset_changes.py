@@ -89,7 +89,7 @@ class DatasetChanges(RuleBasedStateMachine):
 
     @initialize(secret=st.binary(max_size=2))
     def begin(self, secret: bytes) -> None:
-        HASHING.secret = secret
+        HASHING.use_secret(secret)
 
     def run(self, index: int, *args: bytes) -> object:
         self.server.run("SELECT", index)

@@ -196,7 +196,10 @@ BY_TYPE = {
         ZREMRANGEBYLEX {b}lex $lex $lex; ZRANGESTORE $zset $zset $index $index; ZSCAN $zset 0;
         ZINTERSTORE $zset 2 $zset $zset; ZUNIONSTORE $zset $count $zset $zset AGGREGATE min; DUMP $zset;
         ZINTERSTORE $zset 3 $zset $zset $zset weights $score $decimal 2 aggregate MAX;
-        ZUNIONSTORE $zset 2 $zset $zset WEIGHTS $score $score; ZINTER 2 $zset $zset WITHSCORES"""),
+        ZUNIONSTORE $zset 2 $zset $zset WEIGHTS $score $score; ZINTER 2 $zset $zset WITHSCORES;
+        ZUNION $count $zset $zset withscores; ZUNION 2 $zset $zset WEIGHTS $score 2 AGGREGATE max;
+        ZDIFF $count $zset $zset WITHSCORES; ZDIFF 2 $zset $zset; ZDIFFSTORE $zset $count $zset $zset;
+        ZDIFF 1 $zset AGGREGATE min; ZINTERCARD $count $zset $zset; ZINTERCARD 1 $zset AGGREGATE min"""),
     "stream": patterns_in("""
         XADD $stream * $member $value; XADD $stream * f $value g $value; XADD $stream $time f v;
         XADD $stream MAXLEN 2 * f v; XLEN $stream; XRANGE $stream - +; XREAD BLOCK 4 STREAMS $stream $;
@@ -212,7 +215,8 @@ BY_TYPE = {
         XGROUP CREATE $stream g 0 MKSTREAM; XREADGROUP GROUP g $consumer STREAMS $stream >;
         XREADGROUP GROUP g $consumer COUNT $count BLOCK 4 STREAMS $stream >; XACK $stream g $entry $entry;
         XREADGROUP GROUP g $consumer NOACK COUNT 1 STREAMS $stream >; XINFO STREAM $stream FULL;
-        XREADGROUP GROUP g ann STREAMS $stream $entry; XGROUP SETID $stream g $entry"""),
+        XREADGROUP GROUP g ann STREAMS $stream $entry; XGROUP SETID $stream g $entry;
+        XINFO GROUPS $stream; XINFO STREAM $stream; XINFO CONSUMERS $stream g; XPENDING $stream g"""),
     "pending": patterns_in("""
         XGROUP CREATE $stream g 0 MKSTREAM; XGROUP CREATE {b}y g 0 MKSTREAM; XGROUP CREATE $stream h 0;
         XADD $stream 1-* f $value; XADD $stream 1-* $member 7; XADD $stream 1-* f v; XADD {b}y 1-* f v;
@@ -229,7 +233,8 @@ BY_TYPE = {
         XCLAIM $stream g bob 0 $pending TIME $time RETRYCOUNT $integer FORCE JUSTID LASTID $pending;
         XAUTOCLAIM $stream g $consumer $idle $pending COUNT $count; XAUTOCLAIM $stream g bob 0 - JUSTID;
         XGROUP DELCONSUMER $stream g $consumer; XREADGROUP GROUP g $consumer NOACK STREAMS $stream >;
-        XGROUP SETID $stream g $pending ENTRIESREAD $index; XINFO STREAM $stream FULL"""),
+        XGROUP SETID $stream g $pending ENTRIESREAD $index; XINFO STREAM $stream FULL;
+        xinfo Groups $stream"""),
     "sort": patterns_in("""
         RPUSH $list $index $decimal; RPUSH {b}l 1 2; SADD $set $index; ZADD $zset $score $member; DEL $list;
         SET $weighed $index; SET $weighed $score PX $ttl; APPEND $weighed 1; HSET {b}f1 n $index; SORT $set;

@@ -303,7 +303,10 @@ class TwoShards(Situation):
 
 
 class KeyByKey(TwoShards):
-    """The slot is open in two of three rounds. In the others, the source gets new keys."""
+    """The slot is open in two of three rounds. In the others, the source gets new keys.
+
+    The target answers every other MIGRATE late, so that many commands meet a key in flight.
+    """
 
     evidence = ("-ASK", "-TRYAGAIN", "RESTORE")
 
@@ -319,12 +322,15 @@ class KeyByKey(TwoShards):
         else:
             self.tell(target, f"CLUSTER SETSLOT {SLOT} IMPORTING {source.id}")
             self.tell(source, f"CLUSTER SETSLOT {SLOT} MIGRATING {target.id}")
-        for _ in range(4):
+        for step in range(4):
+            if step % 2:
+                self.cluster.network.cut([target.host], [source.host], PORT, one_way=True)
             if number % 3:
                 keys = sorted(self.ask(source, "CLUSTER", "GETKEYSINSLOT", SLOT, 100))[:1]
                 migrate = ("MIGRATE", *target.address, "", 0, 1000, "REPLACE", "KEYS", *keys)
                 self.cluster.connect(source).send(migrate)
             yield from self.traffic(STEPS // 4)
+            self.cluster.network.heal()
 
 
 class AtomicExport(TwoShards):

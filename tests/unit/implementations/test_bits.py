@@ -1,4 +1,4 @@
-"""BITOP ONE and the widest fields of BITFIELD run in compiled code, with the results of Python."""
+"""BITOP ONE and the rare cases of BITFIELD run in compiled code, with the results of Python."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ from random import Random
 
 import pytest
 
+from shoal.node.commands.string.bitfields import bitfield
 from shoal.node.implementation import IS_COMPILED
 from tests.unit.implementations.handler_calls import run
 from tests.unit.server.client import World
@@ -39,12 +40,32 @@ def test_fields_at_their_limits(field):
         ["WRAP", "SAT", "FAIL"], ["SET", "INCRBY"], *[NUMBERS] * 2
     ):
         operations = f"INCRBY {field} 3 {first} OVERFLOW {overflow} {action} {field} 3 {second} GET {field} 3"
-        # Only Python creates a key.
+        client("DEL", "python")
+        expected = bitfield(client.session, b"python", *operations.encode().split())
         lines = f"DEL new; BITFIELD new {operations}; BITFIELD compiled SET {field} 3 0 {operations}"
-        (_, expected, found), in_python = run(client, lines)
-        assert found[1:] == expected, operations
+        (_, created, found), in_python = run(client, lines)
+        assert created == found[1:] == expected, operations
         if action == "INCRBY" or second >= 0:
-            assert in_python == ["BITFIELD"]
+            assert in_python == []
+
+
+@pytest.mark.parametrize("setup", ["DEL k", "SET k ab EX 9", "SET k abcdefgh", "SET k 12", "SETBIT k 3 1"])
+@pytest.mark.parametrize(
+    "operations",
+    ["SET u8 #3 0 GET u8 0 INCRBY u4 0 0", "OVERFLOW FAIL INCRBY u2 20 9", "INCRBY u8 0 0", "SET i5 999 3"],
+)
+def test_a_write_creates_or_extends_the_string_as_python_does(setup, operations):
+    outcomes = []
+    # The compiled handler declines a command that ends with an OVERFLOW after its 32nd operation.
+    for ending, handlers in (("", []), (" OVERFLOW WRAP", ["BITFIELD"])):
+        client = World().client()
+        run(client, setup)
+        reads = " GET u1 0" * (32 - sum(word in ("SET", "GET", "INCRBY") for word in operations.split()))
+        replies, in_python = run(client, f"BITFIELD k {operations}{reads}{ending}")
+        assert in_python == handlers
+        state, _ = run(client, "GET k; PTTL k; OBJECT ENCODING k; MEMORY USAGE k")
+        outcomes.append((replies, state, client.server.keyspace.changes))
+    assert outcomes[0] == outcomes[1]
 
 
 def test_a_read_beyond_the_end_finds_zeros():

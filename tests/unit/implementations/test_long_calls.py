@@ -81,6 +81,7 @@ def test_a_long_reply_stays_compiled(client, line):
         "SINTERCARD 2 set set",
         "ZUNIONSTORE found 2 geo geo",
         "ZINTERSTORE found 2 geo geo",
+        "ZDIFFSTORE found 2 geo geo",
         "MULTI; ZUNIONSTORE found 1 none; ZINTERSTORE found 1 none; EXEC",
         "GEOSEARCH geo FROMLONLAT 10 50 BYRADIUS 9 km COUNT 1",
         "GEOSEARCHSTORE found geo FROMLONLAT 10 50 BYRADIUS 9 km",

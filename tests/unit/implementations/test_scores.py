@@ -81,4 +81,14 @@ def test_a_stored_combination_has_the_scores_that_python_returns(name):
         )
         words = [str(len(keys)), *keys, "WEIGHTS", *weights, "AGGREGATE", aggregate]
         assert run(client, f"{name}STORE result {' '.join(words)}")[1] == []
-        assert client("ZRANGE", "result", 0, -1, "WITHSCORES") == client(name, *words, "WITHSCORES")
+        stored = client("ZRANGE", "result", 0, -1, "WITHSCORES")
+        line = f"{name} {' '.join(words)} WITHSCORES"
+        assert run(client, line) == ([stored], [])
+        assert run(client, f"{line} WITHSCORES") == ([stored], [name])  # the handler declines a repeat
+
+
+def test_differences_and_counts_need_no_python_handler():
+    client = World().client()
+    run(client, "ZADD a 1 x 2 y 3 z; ZADD b 9 y")
+    lines = "ZDIFF 2 a b WITHSCORES; ZDIFF 2 b a; ZDIFFSTORE c 3 a none b; ZINTERCARD 2 a c"
+    assert run(client, lines) == ([["x", "1", "z", "3"], [], 2, 2], [])

@@ -35,6 +35,20 @@ def test_the_life_of_an_entry_needs_no_python_handler(client):
     }
 
 
+@pytest.mark.parametrize("line", ["XINFO STREAM x", "XINFO GROUPS x", "XINFO CONSUMERS x g", "XPENDING x g"])
+def test_monitoring_needs_no_python_handler(client, line):
+    assert run(client, line)[1] == []
+    run(client, "XADD x 1-1 f v; XADD x 1-2 f w; XREADGROUP GROUP g ann COUNT 1 STREAMS x >")
+    assert run(client, line)[1] == []
+
+
+@pytest.mark.parametrize(("count", "name_bytes"), [(600, 3), (3, 100_000)])
+def test_a_long_list_of_consumers_is_left_to_python(client, count, name_bytes):
+    for number in range(count):
+        client("XGROUP", "CREATECONSUMER", "x", "g", str(number).zfill(name_bytes))
+    assert run(client, "XINFO CONSUMERS x g; XPENDING x g")[1] == ["XINFO|CONSUMERS", "XPENDING"]
+
+
 @pytest.mark.parametrize(
     "command", ["XREADGROUP GROUP g ann STREAMS x 0", "XAUTOCLAIM x g bob 0 0", "XCLAIM x g bob 0 1-1 1-2"]
 )

@@ -169,7 +169,7 @@ def test_last_access_is_saved_if_the_eviction_policy_uses_it(policy):
 @needs(REDIS7_SERVER)
 @pytest.mark.parametrize("policy", ["volatile-lru", "volatile-lfu"])
 def test_last_access_survives_a_round_trip_through_redis(policy, tmp_path):
-    options = ("--maxmemory-policy", policy)
+    options = ("--maxmemory-policy", policy, "--lfu-decay-time", "0")  # or a new minute lowers the counter
     option, expected = ("IDLETIME", 3000) if policy.endswith("lru") else ("FREQ", 77)
     with real_server(REDIS7_SERVER, tmp_path, *options) as client:
         client.set("source", "value")

@@ -5,6 +5,7 @@ from random import Random
 import pytest
 
 from shoal.node.resp.writer import encode_command
+from shoal.node.server.clients import client_memory
 from shoal.node.server.clients.client_memory import client_bytes
 from shoal.node.server.commands.monitoring.info_sections import info_text
 from tests.unit.server.client import World, fields
@@ -58,3 +59,12 @@ def test_the_figures_are_those_of_all_clients(seed: int) -> None:
         for reader in rng.sample(list(unsent), 6):
             reader.received()
         world.pass_time(rng.choice([0, 1000]))
+
+
+def test_info_does_not_measure_the_buffers_of_clients_that_have_none(monkeypatch):
+    world = World()
+    clients = [world.client() for _ in range(5)]
+    assert [client("PING") for client in clients] == ["PONG"] * 5
+    monkeypatch.delattr(client_memory, "input_bytes")
+    monkeypatch.delattr(client_memory, "output_bytes")
+    assert world.server.memory.client_bytes() == 5 * client_memory.SESSION_BYTES

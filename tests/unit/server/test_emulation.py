@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable, Iterator
+
 import pytest
 
+from shoal.node.commands.spec import Arg, CommandSpec
 from shoal.node.server.config.config import DIRECTIVES
 from shoal.node.server.config.directive_types import DirectiveError
 from shoal.node.server.emulation.emulation import Refusal
@@ -37,6 +40,30 @@ def test_without_the_setting_no_gate_closes_and_valkeys_further_forms_stay_unkno
     assert "NOT-ID" not in str(client("CLIENT", "HELP"))
 
 
+@pytest.mark.parametrize(
+    ("name", "release", "needs"),
+    [("STRALGO", "redis:7.0", "a Redis before 7.0"), ("CLUSTERSCAN", "valkey:9.0", "Valkey 9.1")],
+)
+def test_a_command_of_another_server_exists_only_while_that_is_emulated(name, release, needs):
+    other = emulating(release)
+    refusals = refusals_of(other)
+    for client in (World().client(), other):
+        assert client(name, 0).startswith("ERR unknown command")
+        assert client("COMMAND", "INFO", name) == [None]
+    assert [str(each.needs) for each in refusals] == [needs]
+
+
+def test_stralgo_needs_the_permission_of_lcs_and_of_its_keys():
+    client = emulating("redis:6.2")
+    client("ACL", "SETUSER", "reader", "on", "nopass", "+@read", "~a")
+    client("ACL", "SETUSER", "writer", "on", "nopass", "+@write", "~*")
+    client("AUTH", "reader", "any")
+    assert client("STRALGO", "LCS", "STRINGS", "ab", "b") == "b"
+    assert client("STRALGO", "LCS", "KEYS", "a", "b").startswith("NOPERM")
+    client("AUTH", "writer", "any")
+    assert client("STRALGO", "LCS", "STRINGS", "ab", "b").startswith("NOPERM")
+
+
 def test_a_command_that_is_the_same_in_all_versions_stays_compiled():
     client = emulating("redis:6.2")
     assert client.closed_gates("get") == []
@@ -60,6 +87,23 @@ def test_the_lists_of_commands_omit_what_is_refused():
     assert client("COMMAND", "GETKEYS", *HEXPIRE) == "ERR Invalid command specified"
     assert client("COMMAND", "COUNT") == len(client("COMMAND"))
     assert "NOVALUES" not in str(client("COMMAND", "DOCS", "HSCAN"))
+
+
+def arguments_of(specs: Iterable[CommandSpec]) -> Iterator[Arg]:
+    """Every argument of these commands and their subcommands, at any depth."""
+    waiting = [each for spec in specs for one in (spec, *spec.subcommands.values()) for each in one.arguments]
+    while waiting:
+        argument = waiting.pop()
+        waiting += argument.arguments
+        yield argument
+
+
+@pytest.mark.parametrize("name", RELEASES)
+def test_command_docs_has_no_group_without_members(name):
+    """The interactive redis-cli 7.0 crashes on one."""
+    specs = emulating(name).server.gates.emulation.commands.values()
+    groups = [each for each in arguments_of(specs) if each.type in ("oneof", "block")]
+    assert [each.name for each in groups if not each.arguments] == []
 
 
 def test_versions_without_a_real_server_to_compare_follow_the_declarations():
@@ -91,11 +135,31 @@ def test_exec_with_conditions_ends_the_transaction():
     assert client("PING") == "PONG"
 
 
+def test_the_refusal_of_block_in_a_script_spells_the_command_as_the_script_does():
+    reply = emulating("redis:7.0")("EVAL", "return redis.pcall('xread', 'block', 1, 'streams', 's', 0)", 0)
+    assert reply == "ERR xread command is not allowed with BLOCK option from scripts"
+
+
 def test_a_function_is_checked_like_a_script():
     client = emulating("redis:7.0")
     body = "return redis.call('HPERSIST', 'h', 'FIELDS', 1, 'f')"
     client("FUNCTION", "LOAD", f"#!lua name=lib\nredis.register_function('f', function() {body} end)")
     assert client("FCALL", "f", 0).startswith("ERR Unknown Redis command called from script")
+
+
+def test_a_library_that_names_valkeys_api_loads_under_redis_but_does_not_run():
+    """So a snapshot or an AOF with such a library loads under any setting."""
+    client = emulating("redis:7.4")
+    body = "server.register_function('f', function() return server.call('PING') end)"
+    assert client("FUNCTION", "LOAD", f"#!lua name=lib\n{body}") == "lib"
+    assert "nonexistent global variable 'server'" in client("FCALL", "f", 0)
+
+
+def test_a_library_that_reads_the_version_loads_under_redis_6():
+    client = emulating("redis:6.2")
+    client("CLIENT", "SETNAME", TOOL_NAME)
+    body = "local number = redis.REDIS_VERSION_NUM + 0 redis.register_function('f', function() end)"
+    assert client("FUNCTION", "LOAD", f"#!lua name=lib\n{body}") == "lib"
 
 
 def test_a_connection_of_the_tool_gets_all_commands():
@@ -115,11 +179,36 @@ def test_a_refusal_names_its_feature_the_versions_and_what_the_client_sent():
     client("EVAL", script, 0)
     client("CLIENT", "SETINFO", "LIB-NAME", "mine")
     client("NO-SUCH-COMMAND")
-    assert [(each.feature, str(each.needs), each.argv[1], each.is_in_script) for each in refusals] == [
-        ("HEXPIRE", "Redis 7.4 or Valkey 9.0", b"h", False),
-        ("EXPIRE NX", "Redis 7.0 or Valkey 7.2", b"k", False),
-        ("SET IFEQ", "Redis 8.4 or Valkey 8.1", script.encode(), True),
+    assert [(each.feature, str(each.needs), each.argv[1]) for each in refusals] == [
+        ("HEXPIRE", "Redis 7.4 or Valkey 9.0", b"h"),
+        ("EXPIRE NX", "Redis 7.0 or Valkey 7.2", b"k"),
+        ("SET IFEQ in a script", "Redis 8.4 or Valkey 8.1", script.encode()),
     ]
+
+
+@pytest.mark.parametrize("name", ["redis:6.2", "redis:7.0", "redis:7.2"])
+def test_a_refusal_names_the_client_even_if_the_server_lacks_client_setinfo(name):
+    client = emulating(name)
+    refusals = refusals_of(client)
+    client(*HEXPIRE)
+    client("CLIENT", "SETINFO", "lib-name", "mine")
+    client("CLIENT", "SETNAME", "worker")
+    client(*HEXPIRE)
+    anonymous, named = (each.client for each in refusals)
+    assert anonymous == [b"addr=" + client.session.address.encode()]
+    assert named == [b"name=worker", b"lib-name=mine"]
+
+
+def test_a_probe_for_a_missing_command_counts_as_a_refusal():
+    client = emulating("redis:7.0")
+    refusals = refusals_of(client)
+    for line in ("HTTL", "CLIENT NO-TOUCH", "COMMAND GETKEYS DIGEST k", "GET", "COMMAND GETKEYS NO-SUCH k"):
+        client(*line.split())
+    assert [each.feature for each in refusals] == ["HTTL", "CLIENT NO-TOUCH", "DIGEST"]
+
+
+def test_redis_6_has_its_own_words_for_a_subcommand_that_no_server_knows():
+    assert emulating("redis:6.2")("CLIENT", "OTHER").startswith("ERR Unknown subcommand or wrong number")
 
 
 def test_each_feature_is_logged_once_and_without_data():

@@ -176,6 +176,19 @@ def test_server_flags_follow_random_conditions(seed):
     assert seen == {(True, True), (True, False), (False, False)}
 
 
+def test_keys_in_flight_close_the_same_gates_without_an_update_of_all(monkeypatch):
+    world = World()
+    gates, expected = world.server.gates, {}
+    for keys in (frozenset({b"k"}), frozenset()):
+        gates.migrating_keys = keys
+        expected[keys] = gates.closed_now()
+    monkeypatch.delattr(type(gates), "_update")
+    for keys, closed in expected.items():
+        gates.set_migrating_keys(keys)
+        assert (gates.migrating_keys, gates.closed_now()) == (keys, closed)
+        assert bool(world.server.keyspace.observers.bookkeeping) == bool(keys), "the write guard follows"
+
+
 def test_served_slots_follow_random_slot_changes():
     rng, member, seen = Random(0), Member(A), set()
     view, gates = member.cluster.view, member.server.gates

@@ -42,7 +42,9 @@ def disturb(pair: Pair, rng: Random) -> None:
         case "time":
             pair.turn()
         case "restore":
-            source, target = (key.encode() for key in rng.sample(CHOICES["$key"], 2))
+            existing = [key for key, _ in pair.client.db.items()]
+            source = rng.choice(sorted(existing) or [b"missing"])
+            target = rng.choice(CHOICES["$key"]).encode()
             script = b"redis.call('RESTORE', KEYS[2], 0, redis.call('DUMP', KEYS[1]), 'REPLACE')"
             pair.write(b"EVAL", script, b"2", source, target)
         case "databases":

@@ -21,14 +21,19 @@ _MOST_DESCRIPTORS = 64
 
 
 class Descriptors(NamedTuple):
+    """What all nodes that share a port hold copies of."""
+
     roster: int
     """A file without a name. See roster.py."""
     meeting: socket.socket
+    """The listening Unix socket at which a new node asks for the copies."""
     listening: list[socket.socket]
+    """The sockets of the shared port."""
 
     def send_to(self, node: socket.socket) -> None:
+        """Send copies of all descriptors over an accepted connection, and close it."""
         sockets = (sock.fileno() for sock in (self.meeting, *self.listening))
-        with node, suppress(OSError):  # it asks again
+        with node, suppress(OSError):  # the other node asks again
             socket.send_fds(node, [b"+"], [self.roster, *sockets])
 
 
@@ -38,7 +43,10 @@ def shortest_path(path: str) -> str:
 
 
 def offer(path: str, listening: list[socket.socket]) -> Descriptors:
-    """Replace the socket at `path`. The caller could bind the port, so no node uses that. Raises OSError."""
+    """Create the roster file and the Unix socket at `path`, to share `listening`. Raises OSError.
+
+    An old socket at `path` is replaced. The caller was able to bind the port, so no node still uses it.
+    """
     with ExitStack() as undo:
         roster, name = tempfile.mkstemp(dir=Path(path).parent)
         undo.callback(os.close, roster)
@@ -50,7 +58,10 @@ def offer(path: str, listening: list[socket.socket]) -> Descriptors:
 
 
 async def fetch(path: str) -> Descriptors | None:
-    """None if no node has them. This waits while all that have them are paused."""
+    """Get copies of the descriptors from a node that listens at `path`, or None if there is none.
+
+    This waits while all nodes that have them are paused.
+    """
     try:
         with socket.socket(socket.AF_UNIX) as node:
             node.setblocking(False)

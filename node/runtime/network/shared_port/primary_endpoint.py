@@ -43,6 +43,7 @@ async def serve_primary_endpoint(
 async def _join(
     request: EndpointRequest, reactor: Reactor, tls: TlsClients, log: Log, done: trio.Event
 ) -> None:
+    """Get the descriptors and set `done`. Then pass them on to new nodes, and accept clients."""
     try:
         shared = await _get_descriptors(request, reactor)
     except (ListeningFailed, OSError) as error:
@@ -85,6 +86,7 @@ class _Acceptor:
         self._publish_epoch()
 
     async def run(self, listening: socket.socket) -> None:
+        """Accept clients while this node is the newest primary. Otherwise leave them in the backlog."""
         while True:
             await trio.lowlevel.wait_readable(listening)
             self._publish_epoch()
@@ -93,6 +95,7 @@ class _Acceptor:
                 await trio.sleep(_RETRY_SECONDS)
 
     def _publish_epoch(self) -> None:
+        """Enter a primary's config epoch in the roster, negated because the lowest rank wins."""
         if self._is_primary:
             self._roster.enter((-self._cluster.view.myself.config_epoch,))
 

@@ -27,11 +27,13 @@ class EndpointRequest(NamedTuple):
 
 
 def primary_endpoint_request() -> EndpointRequest | None:
+    """Parse SHOAL_PRIMARY_ENDPOINT, which is "PORT PATH". None if it is unset or invalid."""
     port, _, path = os.environ.get("SHOAL_PRIMARY_ENDPOINT", "").partition(" ")
     return EndpointRequest(int(port), path) if port.isdecimal() else None
 
 
 def sharing_request() -> SharingRequest | None:
+    """Parse SHOAL_SHARED_PORT, which is "DIRECTIVE PORT PATH". None if it is unset or invalid."""
     match os.environ.get("SHOAL_SHARED_PORT", "").split(" ", 2):
         case ["cluster-plain-port" | "cluster-plain-tls-port" as directive, port, path] if port.isdecimal():
             return SharingRequest(directive.replace("-", "_"), int(port), path)
@@ -40,5 +42,6 @@ def sharing_request() -> SharingRequest | None:
 
 def unshared_port(config: Config, attribute: str) -> int:
     """The port of a directive, or 0 if it is the shared one."""
-    port, request = int(getattr(config, attribute)), sharing_request()
+    port = int(getattr(config, attribute))
+    request = sharing_request()
     return 0 if request and (request.attribute, request.port) == (attribute, port) else port

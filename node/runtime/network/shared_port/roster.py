@@ -15,21 +15,28 @@ Rank = tuple[int, ...]
 
 
 class Roster:
+    """The ranks of the nodes that share a port, in a file of records "[pid start rank...]"."""
+
     def __init__(self, descriptor: int) -> None:
         self._descriptor = descriptor
         self._myself = os.getpid(), running_since(os.getpid()) or 0
         self._ranks: dict[tuple[int, int], Rank] = {}
         """By the pid and the start of a process, because pids are reused."""
         self._offset = 0
+        """How much of the file has been read."""
 
     def enter(self, rank: Rank) -> None:
-        """On a full disk, the old rank stays, so that all nodes still see the same order."""
+        """Publish this node's rank, if it has changed.
+
+        On a full disk, the old rank stays, so that all nodes still see the same order.
+        """
         self._read()
         if self._ranks.get(self._myself) != rank:
             with suppress(OSError):
                 os.write(self._descriptor, f"[{' '.join(map(str, (*self._myself, *rank)))}]".encode())
 
     def is_my_turn(self) -> bool:
+        """Whether no process with a lower rank is running. A paused one does not count."""
         self._read()
         for pid, started in sorted(self._ranks, key=self._ranks.__getitem__):
             if (pid, started) == self._myself:
@@ -44,7 +51,7 @@ class Roster:
         return self._ranks.get(self._myself) == min(self._ranks.values(), default=None)
 
     def _read(self) -> None:
-        """The brackets tell a whole record from one that was cut short."""
+        """Read the new records into `_ranks`. The brackets tell a whole record from a truncated one."""
         unread = os.fstat(self._descriptor).st_size - self._offset
         for record in os.pread(self._descriptor, unread, self._offset).split(b"]")[:-1]:
             self._offset += len(record) + 1

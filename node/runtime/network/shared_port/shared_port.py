@@ -23,20 +23,29 @@ _START_SECONDS = 3.0
 
 
 class SharedPort:
+    """One node's part in the shared port."""
+
     def __init__(self, request: SharingRequest, reactor: Reactor, tls_clients: TlsClients, log: Log) -> None:
-        self._request, self._reactor, self._log = request, reactor, log
-        self._server, self._nursery = reactor.server, reactor.nursery
+        self._request = request
+        self._reactor = reactor
+        self._log = log
+        self._server = reactor.server
+        self._nursery = reactor.nursery
         self._is_tls = request.attribute == "cluster_plain_tls_port"
         self._admit = partial(tls_clients.accept if self._is_tls else reactor.accept, kind=PlainSession)
         self._path = shortest_path(request.path)
         self._roster: Roster | None = None
+        """None until the node has joined, and if the port cannot be shared."""
         self._faults = (False, 0)
+        """The simulated faults: whether this node is paused, and how many nodes it cannot reach."""
         self._refusal = ""
+        """Why the last attempt to bind the port has failed, if it has."""
 
     async def start(self) -> None:
-        """Raises LoadingFailed if a stranger has the port, and it is this node's own.
+        """Join the shared port. If that takes too long, log a warning and go on in the background.
 
-        Any other node keeps trying, because the holder may be a first node of an earlier release.
+        Raises LoadingFailed if another program has the port, and it is this node's own plain port. Any other
+        node keeps trying, because the holder may be a first node of an earlier release.
         """
         done = trio.Event()
         self._nursery.start_soon(self._join, done)
@@ -54,6 +63,7 @@ class SharedPort:
         self._enter_rank()
 
     async def _join(self, done: trio.Event) -> None:
+        """Retry until this node has the sockets, then start accepting and set `done`."""
         while True:
             self._refusal = ""
             try:
@@ -67,7 +77,13 @@ class SharedPort:
         done.set()
 
     async def _get_sockets(self) -> list[socket.socket]:
-        config, port = self._server.config, self._request.port
+        """Fetch the listening sockets from another node, or else bind and offer them.
+
+        If they cannot be offered, only the node whose own plain port this is keeps them. Raises
+        ListeningFailed.
+        """
+        config = self._server.config
+        port = self._request.port
         if (shared := await fetch(self._path)) is None:
             listening = listen_for_clients(config, config.bind, port)
             try:
@@ -82,7 +98,11 @@ class SharedPort:
         return shared.listening
 
     async def _accept_in_turn(self, listening: socket.socket) -> None:
-        """A node that is fit sleeps until a client connects. Any other polls, to report its recovery."""
+        """Accept clients on one socket whenever it is this node's turn. Runs until it is cancelled.
+
+        A node that is fit (see `_enter_rank`) sleeps until a client connects. Any other polls, so that it
+        publishes its recovery.
+        """
         while True:
             if not self._enter_rank():
                 self._accept(listening)
@@ -95,7 +115,10 @@ class SharedPort:
             await trio.sleep(RETRY_AFTER_S)
 
     async def _accept_in_reactor(self, listening: socket.socket) -> None:
-        """Returns when a client is left waiting. Waking a task for each would cost more than serving it."""
+        """Let the reactor accept clients, until this node is unfit or leaves one waiting.
+
+        Waking a task for each client would cost more than serving it.
+        """
         ended = trio.Event()
 
         def on_client() -> None:
@@ -107,7 +130,10 @@ class SharedPort:
         await ended.wait()
 
     def _accept(self, listening: socket.socket) -> bool:
-        """Returns False if it is another node's turn, or if descriptors or memory ran out."""
+        """Accept a batch of clients. Return False if it is another node's turn, or resources ran out.
+
+        A node without a plain port of its own closes them at once.
+        """
         if self._roster is not None and not self._roster.is_my_turn():
             return False
         config = self._server.config
@@ -119,16 +145,23 @@ class SharedPort:
         )
 
     def _enter_rank(self) -> bool:
-        """Returns whether this node is fit: it has loaded, is in the cluster, and takes plain clients."""
-        cluster, own = self._server.cluster, self._own_port
+        """Publish this node's rank in the roster, and return whether the node is fit.
+
+        A fit node has loaded its data, is in the cluster, and takes plain clients. The lowest rank accepts: a
+        node that is not paused, then a fit one, then the least partitioned, then the one with the nearest
+        port.
+        """
+        cluster = self._server.cluster
+        own_port = self._own_port
         is_member = cluster is not None and (len(cluster.view.nodes) > 1 or cluster.view.myself.owns_slots)
-        is_fit = bool(is_member and own and not self._server.loading)
+        is_fit = bool(is_member and own_port and not self._server.loading)
         is_paused, unreachable = self._faults
         if self._roster is not None:
-            distance = abs(own - self._request.port)
+            distance = abs(own_port - self._request.port)
             self._roster.enter((int(is_paused), int(not is_fit), unreachable, distance))
         return is_fit
 
     @property
     def _own_port(self) -> int:
+        """This node's configured plain port, or 0 if it has none."""
         return int(getattr(self._server.config, self._request.attribute))

@@ -28,7 +28,9 @@ class Certificates:
         self._log = log
         self._contexts: Contexts | None = None
         self._versions: list[FileVersion] = []
+        """The versions of the files from which the contexts were loaded."""
         self._watching = trio.CancelScope()
+        """Cancelling it restarts the loop of `watch_files`."""
 
     @property
     def contexts(self) -> Contexts:
@@ -54,7 +56,9 @@ class Certificates:
         """Apply the directives, at startup or in CONFIG SET. Raises DirectiveError."""
         config = self._config
         if config.tls_port or config.cluster_plain_tls_port or config.tls_cluster or config.tls_replication:
-            self._versions, self._contexts = _file_versions(config), _load_contexts(config)
+            versions = _file_versions(config)  # taken first, so that a change during the load is noticed
+            self._contexts = _load_contexts(config)
+            self._versions = versions
         else:
             self._contexts = None
         self._watching.cancel()  # a reload in progress has the old directives
@@ -69,6 +73,7 @@ class Certificates:
                 await self._reload_if_changed(copy(self._config))
 
     async def _reload_if_changed(self, config: Config) -> None:
+        """Load new contexts if any file has changed. On failure, log it and keep the old ones."""
         versions = await trio.to_thread.run_sync(_file_versions, config, abandon_on_cancel=True)
         if versions == self._versions:
             return
@@ -78,7 +83,8 @@ class Certificates:
             self._log.warning(f"Background TLS reload failed, the old certificates stay in use. {error}")
             return
         await trio.lowlevel.checkpoint_if_cancelled()
-        self._versions, self._contexts = versions, contexts
+        self._versions = versions
+        self._contexts = contexts
         self._log.notice("TLS materials reloaded successfully")
 
 
@@ -89,6 +95,7 @@ def _load_contexts(config: Config) -> Contexts:
 
 
 def _file_versions(config: Config) -> list[FileVersion]:
+    """Return the version of each configured TLS file, and of each file in the CA directory."""
     paths = [config.tls_cert_file, config.tls_key_file, config.tls_client_cert_file]
     paths += [config.tls_client_key_file, config.tls_ca_cert_file, config.tls_dh_params_file]
     with suppress(OSError, ValueError), os.scandir(config.tls_ca_cert_dir) as entries:
@@ -97,7 +104,10 @@ def _file_versions(config: Config) -> list[FileVersion]:
 
 
 def _file_version(path: str) -> FileVersion:
-    """Follows symbolic links, because Kubernetes and certbot renew a certificate by switching one."""
+    """Return the version of a file, or of the target of a symbolic link.
+
+    Kubernetes and certbot renew a certificate by switching such a link.
+    """
     try:
         status = os.stat(path)
     except (OSError, ValueError):

@@ -59,9 +59,13 @@ class TlsClients:
     async def _run_handshake(
         self, plain: socket.socket, context: TlsContext, kind: type[ServerSession]
     ) -> None:
+        """Run one client's handshake and admit it. A failure is logged, and a timeout is not.
+
+        The handshake is also cancelled if it is the oldest when too many are in progress.
+        """
         ip = peer_ip(plain)
         with trio.move_on_after(HANDSHAKE_SECONDS) as scope:
-            self._handshakes.add(scope)
+            self._handshakes.add(scope.cancel)
             try:
                 sock = await context.secure(plain, pace=self._pace)
             except OSError as error:
@@ -69,9 +73,10 @@ class TlsClients:
             else:
                 self._admit(sock, kind)
             finally:
-                self._handshakes.discard(scope)
+                self._handshakes.discard(scope.cancel)
 
     def _admit(self, sock: TlsSocket, kind: type[ServerSession]) -> None:
+        """Hand a client to the reactor, and log it in if its certificate names a user."""
         names = user_names(sock, self._config.tls_auth_clients_user)
         session = self._reactor.accept(sock, lambda _, session: TlsConnection(sock, session), kind=kind)
         if session is not None and names:

@@ -42,6 +42,7 @@ def load_contexts(config: Config) -> Contexts:
 
 
 def _require_files(config: Config) -> None:
+    """Raise DirectiveError unless the directives name all files that the settings need."""
     if not config.tls_cert_file:
         raise DirectiveError("No tls-cert-file configured!")
     if not config.tls_key_file:
@@ -57,12 +58,13 @@ def _require_files(config: Config) -> None:
 
 
 def _server_context(config: Config, verify_mode: ssl.VerifyMode) -> TlsContext:
+    """Build a context for inbound connections. `verify_mode` applies to the peer's certificate."""
     context = TlsContext(ssl.PROTOCOL_TLS_SERVER)
     context.verify_mode = verify_mode
     _configure(context, config)
     _load_identity(context, config.tls_cert_file, config.tls_key_file, config.tls_key_file_pass)
     if not config.tls_prefer_server_ciphers:
-        context.options ^= context.options & ssl.OP_CIPHER_SERVER_PREFERENCE
+        context.options ^= context.options & ssl.OP_CIPHER_SERVER_PREFERENCE  # clears the flag
     if config.tls_dh_params_file:
         with _attempt(f"load DH params file: {config.tls_dh_params_file}"):
             context.load_dh_params(config.tls_dh_params_file)
@@ -72,7 +74,10 @@ def _server_context(config: Config, verify_mode: ssl.VerifyMode) -> TlsContext:
 
 
 def _outbound_context(config: Config) -> TlsContext:
-    """Nodes know each other by addresses that change, so any certificate from the CA is accepted."""
+    """Build the context for dialing other nodes, with the client certificate if one is set.
+
+    Nodes know each other by addresses that change, so any certificate from the CA is accepted.
+    """
     context = TlsContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname = False
     _configure(context, config)
@@ -103,6 +108,7 @@ def _configure(context: TlsContext, config: Config) -> None:
 
 
 def _choose_protocols(context: TlsContext, names: str) -> None:
+    """Allow the TLS versions in `names`, the value of `tls-protocols`. Raises DirectiveError."""
     chosen = set(names.lower().split())
     if not chosen <= _PROTOCOLS.keys():
         raise DirectiveError(
@@ -113,10 +119,12 @@ def _choose_protocols(context: TlsContext, names: str) -> None:
     # OpenSSL needs a range. If the list has a gap, the versions below it are left out.
     lowest = max(version for version in versions if version - 1 not in versions)
     with _attempt(f"configure protocols: {names}"):
-        context.minimum_version, context.maximum_version = lowest, max(versions)
+        context.minimum_version = lowest
+        context.maximum_version = max(versions)
 
 
 def _load_identity(context: TlsContext, certificate: str, key: str, passphrase: str) -> None:
+    """Load a certificate and its private key. The DirectiveError names the file that is at fault."""
     with _attempt(f"load certificate: {certificate}"):
         ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).load_verify_locations(certificate)  # to name the right file
     with _attempt(f"load private key: {key}"):
@@ -125,6 +133,10 @@ def _load_identity(context: TlsContext, certificate: str, key: str, passphrase: 
 
 
 def _configure_sessions(context: TlsContext, config: Config) -> None:
+    """Turn session resumption off, or set the size and timeout of its cache.
+
+    Where the limits cannot be set, only their defaults are accepted.
+    """
     if not config.tls_session_caching:
         context.options |= ssl.OP_NO_TICKET
         context.num_tickets = 0
@@ -140,6 +152,7 @@ def _configure_sessions(context: TlsContext, config: Config) -> None:
 
 @contextmanager
 def _attempt(action: str) -> Iterator[None]:
+    """Turn an error in the block into the DirectiveError "Failed to `action`"."""
     try:
         yield
     except (OSError, ValueError, NotImplementedError) as error:

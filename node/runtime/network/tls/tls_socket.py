@@ -50,7 +50,12 @@ class TlsSocket(ssl.SSLSocket):
         return data if len(data) < RECORD_BYTES else self._read_more(data, size)
 
     def _read_more(self, first: bytes, size: int) -> bytes:
-        records, room = [first], size - len(first)
+        """Return `first` and the records that have arrived after it, while a whole one fits in `size`.
+
+        An EOF or error is left for the next read, so that the data before it is not lost.
+        """
+        records = [first]
+        room = size - len(first)
         while room >= RECORD_BYTES and len(records) < MAX_RECORDS_PER_READ:
             try:
                 record = self.read(RECORD_BYTES)
@@ -92,6 +97,7 @@ class TlsSocket(ssl.SSLSocket):
 
 
 def _as_socket_error(error: Exception) -> OSError:
+    """Translate an error of `ssl` to the one that a plain socket would raise."""
     if isinstance(error, _WOULD_BLOCK):
         return BlockingIOError()
     if isinstance(error, ssl.SSLError):
@@ -125,6 +131,7 @@ class TlsContext(ssl.SSLContext):
 
 
 async def _handshake(sock: TlsSocket, pace: trio.CapacityLimiter | None) -> None:
+    """Run the TLS handshake, holding a token of `pace` for each step. Raises OSError."""
     while True:
         try:
             async with pace or nullcontext():

@@ -58,6 +58,9 @@ class Journal:
         """Where the stream was after the last change of the handoffs."""
         self.on_primary_finished: Callable[[], None] = lambda: None
         """Called on a replica when its primary has dropped a handoff."""
+        self._awaited_ids: list[str] = []
+        self._awaited_version: int | None = None
+        """The `view_version` for which `_awaited_ids` holds."""
 
     # --- writing -----------------------------------------------------------------------------------
 
@@ -129,11 +132,12 @@ class Journal:
 
     @property
     def is_published(self) -> bool:
+        """Whether the handoffs are those that the replication stream has last carried."""
         return self._text == self._context.published_handoffs
 
     @property
     def _text(self) -> bytes:
-        return format_handoffs(self.handoffs.values()).encode()
+        return format_handoffs(self.handoffs.values()).encode() if self.handoffs else b""
 
     # --- confirming --------------------------------------------------------------------------------
 
@@ -222,5 +226,16 @@ class Journal:
         A replica that does not give its node id cannot be recognized, so those are only counted.
         """
         fine = [replica.node_id for replica in self._stream.attached if is_fine(replica)]
-        missing = [node.id for node in self._cluster.machine.awaited_replicas if node.id not in fine]
+        missing = [node_id for node_id in self._awaited_replicas() if node_id not in fine]
         return missing if len(missing) > fine.count("") else []
+
+    def _awaited_replicas(self) -> list[str]:
+        """Return the IDs of the working replicas, which a migration must wait for.
+
+        They are cached for each version of the view: finding them scans all nodes, and every turn asks while
+        a reply is held.
+        """
+        if self._awaited_version != self._cluster.view_version:
+            self._awaited_version = self._cluster.view_version
+            self._awaited_ids = [node.id for node in self._cluster.machine.awaited_replicas]
+        return self._awaited_ids

@@ -42,6 +42,7 @@ def refusal(context: str, message: str) -> MigrationError:
 
 
 def _wait(link: PeerLink, is_done: Callable[[], object]) -> Steps:
+    """Wait until `is_done`. Raises MigrationError if the link or the peer fails, or after a reply timeout."""
     keyspace = link.context.keyspace
     deadline_ms = keyspace.steady_ms + reply_timeout_ms(link.context)
     while not is_done():

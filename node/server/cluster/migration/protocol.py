@@ -48,7 +48,7 @@ REFUSED = b"REFUSED"
 PENDING = b"PENDING"
 SAVING = b"SAVING"
 CANNOT_SAVE = b"CANNOT-SAVE"
-"""These replace PENDING while the target has yet to save its last snapshot of the migration."""
+"""SAVING or CANNOT-SAVE replaces PENDING until the target has saved the migration's last snapshot."""
 
 ACK_EVERY_MS = 1000
 

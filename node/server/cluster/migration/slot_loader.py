@@ -58,7 +58,7 @@ class SlotLoader:
         self.session.in_exec = True  # they must not block
         self._rdb = RdbLoader(context.keyspace, keep_expired=True, verify_checksum=False)
         self.databases = {0}
-        """Those that the source may write to. Valkey's others are not whole, so they cannot come."""
+        """The databases that the source may write to. Valkey's above 0 are not whole, so they cannot move."""
 
     @property
     def is_from_shoal(self) -> bool:

@@ -164,6 +164,7 @@ class SlotMigrations:
         return True
 
     def _can_roll_back(self, job: Job) -> bool:
+        """Whether a migration is still transferring, with neither a grant nor an outcome."""
         is_transferring = job in self._exporters or job in self._importers
         return is_transferring and job.state is not State.GRANTED and job.outcome is None
 
@@ -197,6 +198,7 @@ class SlotMigrations:
         return is_granted and self._snapshots.are_needed
 
     def _add_job(self, name: str, slots: int, peer: str, *, is_export: bool) -> Job:
+        """Create and list the job of a migration to or from `peer`. An empty `name` gets a random one."""
         context = self._context
         me = self._view.myself.id
         source = me if is_export else peer
@@ -401,6 +403,7 @@ class SlotMigrations:
                     exporter.collect(database, argv)
 
     def _slot_of(self, database: int, argv: Sequence[bytes]) -> int | None:
+        """Return the slot with which a propagated command moves, or None if it is not a write."""
         entry = self._table.look_up(argv) or self._original_table.look_up(argv)
         if entry is None or not entry.changes_data:
             return None

@@ -109,6 +109,7 @@ class _CommandSink:
         return (self._write(database, chunk) for chunk in chunks)
 
     def _write(self, database: int, commands: bytes) -> int:
+        """Buffer commands for a database, after a SELECT if needed. Return their size in bytes."""
         self._parts.append(self._selection.change_to(database) + commands)
         self.held_bytes += len(self._parts[-1]) + PART_BYTES
         return len(self._parts[-1])

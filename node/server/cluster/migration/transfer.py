@@ -23,7 +23,7 @@ class Transfer(ABC):
         self._peer = peer
         self._databases = context.keyspace.moving_with(job.slots)
         self._whole_databases = self._databases[1:]
-        """Those above 0, which move whole with the one slot that routes them."""
+        """The databases above 0, which move whole with the one slot that routes them."""
         self._flushes = self._count_flushes()
         self._heard_ms = context.keyspace.steady_ms
         self._ack_sent_ms = context.keyspace.steady_ms

@@ -39,7 +39,7 @@ class Channel:
         self._node = node
         self.link = links.connect(node)
         self._requests: deque[tuple[ShardRequest, int]] = deque()
-        """Those without a reply, each with its time."""
+        """The requests without a reply, each with its time."""
         self._error: str | None = None
         handshake = [[b"HELLO", b"3"], Scope().command(node.id)]
         self._handshake_replies = len(handshake)
@@ -49,6 +49,7 @@ class Channel:
         return len(self._requests)
 
     def ask(self, request: ShardRequest) -> None:
+        """Send a request, or queue it until the handshake has succeeded."""
         self._requests.append((request, self._context.keyspace.steady_ms))
         if not self._handshake_replies:
             self._send(request)
@@ -141,6 +142,7 @@ class Channels:
         self._channels: dict[tuple[Node, int], Channel] = {}
 
     def ask(self, request: ShardRequest, *, is_write: bool) -> None:
+        """Send a request on the right lane to its node, and open that connection if necessary."""
         node = request.node
         lane = WRITES if is_write else READS
         if request.gather.query.may_be_long and not is_write:
@@ -150,6 +152,7 @@ class Channels:
         self._channels[node, lane].ask(request)
 
     def advance(self) -> None:
+        """Pass on the replies of all connections, and close those that have failed."""
         for key, channel in list(self._channels.items()):
             if not channel.advance():
                 self._links.close(self._channels.pop(key).link)

@@ -149,6 +149,7 @@ class ShardQueries:
             self._channels.ask(request, is_write=self._waiting[gather].is_write)
 
     def _forget(self, gather: ScatterGather) -> None:
+        """Stop tracking a query, and mark it so that its channels know that nobody waits for it."""
         del self._waiting[gather]
         gather.is_abandoned = True
 

@@ -197,6 +197,7 @@ class ScatterGather:
             self._fail(CommandError(error))
 
     def time_out(self) -> None:
+        """Fail the query with TRYAGAIN, naming the last problem or else some of the silent nodes."""
         problem = self._problem or f"no reply from {', '.join(map(address_of, self._asked[:3]))}"
         self._fail(CommandError(f"TRYAGAIN Not all shards have answered in time: {problem}"))
 
@@ -208,6 +209,7 @@ class ScatterGather:
         self._retry_ms = min(2 * self._retry_ms, MAX_RETRY_MS)
 
     def _fail(self, error: CommandError) -> None:
+        """Mark the answers as incomplete. Only the first error is kept."""
         self.error = self.error or error
         self.answers.is_complete = False
 

@@ -109,6 +109,7 @@ def serves_reads(context: ServerContext) -> bool:
 
 
 def _has_keys(database: Database, slots: int) -> bool:
+    """Whether the database has a key in any slot of this slot set."""
     for first, last in ranges_of(slots):
         found = database.store.next_slot(first)
         if found is None or found <= last:

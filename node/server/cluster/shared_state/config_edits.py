@@ -182,6 +182,7 @@ class ConfigEdits:
         return received
 
     def _dedup_counter(self, key: Key) -> int:
+        """Return the counter of the dedup entry for a name's configured value, or 0 if there is none."""
         dedup = self._store.table.get(_dedup_key(key, self.configured.get(key, ())))
         return dedup.counter if dedup else 0
 

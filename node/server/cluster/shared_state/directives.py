@@ -25,6 +25,8 @@ def is_default(name: bytes, value: Value) -> bool:
 
 
 class SharedDirectives:
+    """Turns CLUSTER CONFIG-SET into shared changes, and applies directive entries."""
+
     def __init__(self, context: ServerContext) -> None:
         self._context = context
 

@@ -159,6 +159,7 @@ class SharedLibraries:
                 self._context.log(Level.WARNING, f"The library {name!r} cannot be loaded: {error}")
 
     def _delete(self, names: Sequence[bytes]) -> None:
+        """Delete these libraries, and propagate a FUNCTION DELETE for each."""
         if names:
             self._functions.delete(*names)
         for name in names:

@@ -80,19 +80,19 @@ class Peer:
         self.retry_at_ms = 0
         self.failures = 0
         self.synced_version = ANY_VERSION
-        """It has all entries of this version of our table, or greater ones."""
+        """The peer has all entries of this version of our table, or greater ones."""
         self.missing_keys: set[Key] = set()
         self.voters_digest: bytes | None = None
-        """A digest of its voters. None if it takes no part, and so has nothing to tell."""
+        """A digest of the peer's voters. None if it takes no part, and so has nothing to tell."""
         self.voter_groups: Groups = ()
-        """Those voters, if it has named them."""
+        """The peer's voters, if it has named them."""
         self.local_entries: list[Entry] | None = None
-        """Its users and libraries that were never shared, while this node wants them."""
+        """The peer's users and libraries that were never shared, while this node wants them."""
         self.login: Login | None = None
         self.problem = ""
-        """Why it does not count as having saved our entries."""
+        """Why the peer does not count as having saved our entries."""
         self.refuses = False
-        """Whether only an operator can solve that problem."""
+        """Whether only an operator can solve `problem`."""
 
 
 class Peers:
@@ -241,9 +241,11 @@ class Peers:
         return peer.answered_round == self._round
 
     def _has_saved(self, peer: Peer, version: int) -> bool:
+        """Whether the peer has answered in this round, and has saved this version of our table."""
         return self._is_heard(peer) and peer.synced_version >= version and not peer.problem
 
     def _is_majority(self, counts: Callable[[Peer], bool], *, counts_myself: bool = True) -> bool:
+        """Whether the peers for which `counts` holds are a majority of each group of voters."""
         ids = {node.id for node, peer in self._peers.items() if counts(peer)}
         if counts_myself:
             ids.add(self._view.myself.id)

@@ -320,6 +320,7 @@ class SharedState:
                 self._changes.popleft()
 
     def _current_steps(self) -> Steps | None:
+        """Return the work to advance: the oldest change, or else the catch-up once there are voters."""
         if self._changes:
             return self._changes[0]
         return self._catch_up if self._has_voters else None

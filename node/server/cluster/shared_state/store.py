@@ -27,7 +27,7 @@ class File(Protocol):
     """The file that stores the shared state. Both methods raise OSError."""
 
     def read(self) -> bytes | None:
-        """None if there is no file."""
+        """Return the file's contents, or None if there is no file."""
 
     def write(self, chunks: Iterable[bytes]) -> None:
         """Replace the file atomically and durably. Only its owner can read it."""

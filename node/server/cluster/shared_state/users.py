@@ -47,6 +47,7 @@ def own_login(config: Config) -> Login | None:
 
 
 def _rule_for(requirepass: bytes) -> bytes:
+    """Return the ACL rule that stands for `requirepass`: its digest, or `nopass` if it is empty."""
     return b"#" + digest_of(requirepass).encode() if requirepass else b"nopass"
 
 
@@ -131,6 +132,7 @@ class SharedUsers:
         return configured == self._initial_default() or edited_user(copy, configured) == copy.value
 
     def _initial_default(self, *rules: bytes) -> Value:
+        """Return the description of a new default user after these rules."""
         return tuple(describe_rules(default_user(self._acl.rules).with_rules(rules, self._acl.rules)))
 
     @property
@@ -204,6 +206,7 @@ class SharedUsers:
         self._check_logins({**self._acl.users, **before}, after)
 
     def _put(self, changes: Mapping[bytes, User | None], batch: WriteBatch) -> None:
+        """Add the changed users to `batch`, unless that would lock the nodes out. None deletes a user."""
         self._check_logins(self._acl.users, changes)
         for name, user in changes.items():
             batch.put(USER, name, *(describe_rules(user) if user else ()))

@@ -116,6 +116,7 @@ def _expects_primary(context: ServerContext, session: Session, *, is_write: bool
 
 
 def _log_outage(context: ServerContext, reason: str) -> None:
+    """Log why clients are disconnected, at most once in LOG_INTERVAL_MS."""
     statistics = context.statistics
     now_ms = context.keyspace.steady_ms
     if now_ms >= statistics.next_outage_log_ms:

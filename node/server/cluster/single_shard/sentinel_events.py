@@ -76,6 +76,7 @@ class SentinelEvents:
                 self._announce(f"+{fact.name}".encode(), fact, primary)
 
     def _announce_switch(self, former: Node, primary: Node) -> None:
+        """Send +switch-master, with the old and the new address that suit each subscriber."""
         for session, head in self._listeners(SWITCH):
             shard = SentinelView(self._context, session)
             session.send(Push([*head, _words(shard.name, *shard.address(former), *shard.address(primary))]))

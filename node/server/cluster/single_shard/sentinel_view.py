@@ -89,6 +89,7 @@ class SentinelView:
         return node.is_myself or bool(node.ip)
 
     def is_announced(self, replica: Node) -> bool:
+        """Whether to list a replica for clients. It needs an address, and must not ask to be hidden."""
         report = self._report_of(replica)
         return self.has_address(replica) and (report is None or report.is_announced)
 
@@ -121,6 +122,7 @@ class SentinelView:
         }
 
     def describe_replica(self, replica: Node) -> Fields:
+        """Return the fields of one entry of SENTINEL REPLICAS."""
         host, port = self.address(replica.shard_primary)
         has_link, down_ms = self._link_of(replica)
         return {
@@ -147,6 +149,7 @@ class SentinelView:
         return has_link, 0 if has_link else self._age_ms(replica.shard_primary)
 
     def describe_sentinel(self, node: Node) -> Fields:
+        """Return the fields of one entry of SENTINEL SENTINELS."""
         return {
             **self._describe(node, node.id, "sentinel"),
             "last-hello-message": self._age_ms(node),

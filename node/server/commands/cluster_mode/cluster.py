@@ -1,4 +1,7 @@
-"""The cluster commands that clients use: topology, key slots, READONLY and ASKING."""
+"""The cluster commands that clients use: topology, key slots, READONLY and ASKING.
+
+They are declared in `declarations/cluster.py`.
+"""
 
 from __future__ import annotations
 
@@ -8,6 +11,7 @@ from typing import TYPE_CHECKING
 from shoal.cluster import reports
 from shoal.cluster.addressing import Addressing
 from shoal.cluster.effects import RESTARTED_EMPTY
+from shoal.cluster.slot_sets import ALL_SLOTS
 from shoal.cluster.slots import SLOT_COUNT, key_slot
 from shoal.cluster.state.node import Node
 from shoal.node.dataset.algorithms.numbers import require_integer
@@ -17,9 +21,11 @@ from shoal.node.server.server import Server
 from shoal.node.server.server_session import ServerSession
 
 if TYPE_CHECKING:
+    from shoal.cluster.state.view import ClusterView
     from shoal.node.server.cluster.cluster_mode import ClusterMode
 
 DISABLED = "ERR This instance has cluster support disabled"
+PARTIAL_SLOT_MAP = "CLUSTERDOWN This node does not know the owners of all slots"
 
 
 def cluster_of(session: ServerSession) -> ClusterMode:
@@ -39,6 +45,7 @@ def cluster_info(session: ServerSession) -> Reply:
 
 
 def cluster_info_text(server: Server, cluster: ClusterMode) -> bytes:
+    """Build CLUSTER INFO: Redis's fields, then those of each Shoal feature that is in use."""
     text = reports.cluster_info(
         cluster.view,
         link_buffer_limit_exceeded=cluster.link_buffer_limit_exceeded,
@@ -73,8 +80,11 @@ def _info_lines(fields: Mapping[str, object]) -> bytes:
 
 
 def _spec_info(cluster: ClusterMode) -> bytes:
-    desired, plan = cluster.view.desired_state, cluster.machine.plan
+    """The fields of CLUSTER INFO about the declared `cluster-layout`, and the progress towards it."""
+    desired = cluster.view.desired_state
+    plan = cluster.machine.plan
     table = cluster.view.fencing_table
+    # redis-py fails on a second colon in a line, so the texts must have none.
     fields = {
         "cluster_id": desired.cluster_id if desired else "",
         "cluster_layout": desired.layout if desired else "",
@@ -85,12 +95,13 @@ def _spec_info(cluster: ClusterMode) -> bytes:
         "cluster_layout_warning": cluster.machine.layout_warning,
         "cluster_keepers": ",".join(sorted(table.acceptors.ids)) if table.has_started else "",
         "cluster_leaving": int(cluster.view.is_leaving),
-        "cluster_founding_obstacle": cluster.machine.bootstrap_obstacle.replace(":", "."),  # as below
+        "cluster_founding_obstacle": cluster.machine.bootstrap_obstacle.replace(":", "."),
     }
     return _info_lines(fields)
 
 
 def _single_shard_info(server: Server) -> bytes:
+    """The fields of CLUSTER INFO for `cluster-single-shard`, with the commands that have crossed slots."""
     calls = server.statistics.cross_slot_calls
     obstacle = server.cluster.machine.rejoin_obstacle if server.cluster else ""
     fields = {
@@ -109,10 +120,12 @@ def cluster_nodes(session: ServerSession) -> Reply:
 
 
 def cluster_peers(session: ServerSession) -> Reply:
+    """CLUSTER PEERS: like CLUSTER NODES, with the addresses that the nodes use among themselves."""
     return _nodes_report(cluster_of(session), Addressing(tls=session.server.config.tls_cluster))
 
 
 def cluster_forgotten(session: ServerSession) -> Reply:
+    """CLUSTER FORGOTTEN: the lines of CLUSTER NODES for the nodes that were forgotten last."""
     return reports.cluster_forgotten(cluster_of(session).view, _addressing(session))
 
 
@@ -123,10 +136,24 @@ def _nodes_report(cluster: ClusterMode, addressing: Addressing) -> Reply:
 
 
 def cluster_slots(session: ServerSession) -> Reply:
+    cluster = cluster_of(session)
+    if session.server.config.cluster_hide_partial_slot_map and _hides_slot_map(session, cluster.view):
+        # Some clients would adopt the map, and never ask for another. After an error, they keep theirs.
+        raise CommandError(PARTIAL_SLOT_MAP)
     addressing = _addressing(session)
-    return cluster_of(session).cached_report(
-        ("SLOTS", addressing), lambda view: reports.cluster_slots(view, addressing)
-    )
+    return cluster.cached_report(("SLOTS", addressing), lambda view: reports.cluster_slots(view, addressing))
+
+
+def _hides_slot_map(session: ServerSession, view: ClusterView) -> bool:
+    """Whether the node serves nothing, and knows no owner for some slot, as before it joins a cluster.
+
+    The `shoal` tool always gets the map. It learns from it how to reach the nodes that it has to repair.
+    """
+    if view.state_ok or not session.client.is_application:
+        return False
+    if view.assigned_bits and session.server.config.cluster_allow_reads_when_down:
+        return False
+    return (view.former_cluster or view).assigned_bits != ALL_SLOTS
 
 
 def cluster_shards(session: ServerSession) -> Reply:
@@ -189,6 +216,7 @@ def cluster_keyslot(session: ServerSession, key: bytes) -> Reply:
 
 
 def cluster_countkeysinslot(session: ServerSession, slot: bytes) -> Reply:
+    """Count a slot's keys and tombstones. The hidden copy of a migration counts as empty."""
     cluster = cluster_of(session)
     number = require_integer(slot)
     if not 0 <= number < SLOT_COUNT:
@@ -199,8 +227,10 @@ def cluster_countkeysinslot(session: ServerSession, slot: bytes) -> Reply:
 
 
 def cluster_getkeysinslot(session: ServerSession, slot: bytes, count: bytes) -> Reply:
+    """List up to `count` of a slot's keys and tombstones. The hidden copy of a migration counts as empty."""
     cluster = cluster_of(session)
-    number, limit = require_integer(slot), require_integer(count)
+    number = require_integer(slot)
+    limit = require_integer(count)
     if not 0 <= number < SLOT_COUNT or limit < 0:
         raise CommandError("ERR Invalid slot or number of keys")
     if cluster.view.refuses_psync and cluster.view.slot_owner[number] is cluster.view.myself:
@@ -231,6 +261,7 @@ def readwrite(session: ServerSession) -> Reply:
 
 
 def _set_readonly(session: ServerSession, is_on: bool) -> Reply:
+    """Set READONLY mode. Outside a cluster, that needs CLIENT CAPA REDIRECT or an emulated Valkey 8."""
     emulation = session.emulation
     is_standalone_command = emulation is not None and emulation.release.is_valkey_since(8, 0)
     if not (session.follows_redirects or is_standalone_command):

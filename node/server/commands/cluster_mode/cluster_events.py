@@ -11,8 +11,12 @@ from shoal.node.server.server_session import ServerSession
 
 
 def cluster_events(session: ServerSession, cursor: bytes = b"0", *surplus: bytes) -> Reply:
-    """Times are ages, which stay true if a clock is wrong or has been corrected."""
-    history, now_ms = cluster_of(session).machine.history, session.keyspace.steady_ms
+    """Return the entries of this node's cluster history that were added or repeated after `cursor`.
+
+    Times are given as ages, which stay true if a clock is wrong or has been corrected.
+    """
+    history = cluster_of(session).machine.history
+    now_ms = session.keyspace.steady_ms
     if surplus:
         raise CommandError(SYNTAX_ERROR)
     return [

@@ -22,6 +22,7 @@ from shoal.node.server.server_session import ServerSession
 
 
 def cluster_meet(session: ServerSession, ip: bytes, port: bytes, *bus_port: bytes) -> Reply:
+    """CLUSTER MEET: introduce this node to another, which merges their clusters."""
     cluster = cluster_of(session)
     if len(bus_port) > 1:
         raise CommandError("ERR wrong number of arguments for 'cluster|meet' command")
@@ -39,6 +40,7 @@ def cluster_forget(session: ServerSession, node_id: bytes) -> Reply:
 
 
 def cluster_leave(session: ServerSession, *options: bytes) -> Reply:
+    """CLUSTER LEAVE [CANCEL]: retire this node once others have taken over its work, or cancel that."""
     cluster = cluster_of(session)
     if [option.lower() for option in options] not in ([], [b"cancel"]):
         raise CommandError("ERR syntax error")
@@ -50,10 +52,15 @@ def cluster_replicate(session: ServerSession, node_id: bytes) -> Reply:
 
 
 def cluster_failover(session: ServerSession, *options: bytes) -> Reply:
+    """CLUSTER FAILOVER [FORCE | TAKEOVER]: make this replica take over from its primary.
+
+    In the replication stream, the command counts only with `REPLICAID id`, and only for that replica.
+    """
     cluster = cluster_of(session)
     successor = None
     if session.is_replay and len(options) >= 2 and options[-2].lower() == b"replicaid":
-        options, successor = options[:-2], options[-1]
+        successor = options[-1]
+        options = options[:-2]
     modes = {(): FailoverMode.NORMAL, (b"force",): FailoverMode.FORCE, (b"takeover",): FailoverMode.TAKEOVER}
     mode = modes.get(tuple(option.lower() for option in options))
     if mode is None:
@@ -72,6 +79,7 @@ def cluster_failover(session: ServerSession, *options: bytes) -> Reply:
 
 
 def cluster_reset(session: ServerSession, *options: bytes) -> Reply:
+    """CLUSTER RESET [HARD | SOFT]: forget the cluster. `HARD REDIRECT` decommissions this node instead."""
     cluster = cluster_of(session)
     args = tuple(option.lower() for option in options)
     server = session.server

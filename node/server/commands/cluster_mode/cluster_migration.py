@@ -34,19 +34,26 @@ def migrations_of(session: ServerSession) -> SlotMigrations:
 
 
 def cluster_migrateslots(session: ServerSession, *args: bytes) -> Reply:
-    """Start all migrations or none."""
-    migrations, view = migrations_of(session), cluster_of(session).view
-    wanted, named, rest = [], 0, args
+    """Start exports, each given as `SLOTSRANGE first last ... NODE id [AUTH user password]`.
+
+    All are checked first, so that either all start or none.
+    """
+    migrations = migrations_of(session)
+    view = cluster_of(session).view
+    wanted = []
+    named_slots = 0
+    rest = args
     while rest:
         slots, rest = take_ranges(rest)
         check_can_export(session, slots)
-        if slots & named:
+        if slots & named_slots:
             raise CommandError("ERR Slot ranges in migrations overlap")
         if len(rest) < 2 or _keyword(rest[0]) != b"NODE":
             raise CommandError(SYNTAX_ERROR)
         has_credentials = len(rest) >= 5 and rest[2].upper() == b"AUTH"
         wanted.append((slots, find_target(view, rest[1]), rest[3:5] if has_credentials else ()))
-        named, rest = named | slots, rest[5 if has_credentials else 2 :]
+        named_slots |= slots
+        rest = rest[5 if has_credentials else 2 :]
     for slots, target, credentials in wanted:
         migrations.start_export(slots, target, credentials=credentials)
     return OK
@@ -70,6 +77,7 @@ def cluster_cancelslotmigrations(session: ServerSession) -> Reply:
 
 
 def cluster_migration(session: ServerSession, action: bytes, *args: bytes) -> Reply:
+    """CLUSTER MIGRATION: start an import, report on migrations, or cancel some and return how many."""
     migrations = migrations_of(session)
     match action.upper():
         case b"IMPORT":
@@ -82,7 +90,12 @@ def cluster_migration(session: ServerSession, action: bytes, *args: bytes) -> Re
 
 
 def _import(session: ServerSession, bounds: Sequence[bytes]) -> Reply:
-    migrations, view = migrations_of(session), cluster_of(session).view
+    """Start to import the slot ranges in `bounds`, which one other primary must own.
+
+    Returns the job's name.
+    """
+    migrations = migrations_of(session)
+    view = cluster_of(session).view
     if len(bounds) % 2:
         raise CommandError(_WRONG_ARITY)
     slots = _parse_ranges(bounds)
@@ -102,6 +115,7 @@ def _import(session: ServerSession, bounds: Sequence[bytes]) -> Reply:
 
 
 def _select_jobs(migrations: SlotMigrations, args: Sequence[bytes]) -> list[Job]:
+    """Return the migrations that `ALL` or `ID name` selects, newest first."""
     length = {b"ALL": 1, b"ID": 2}.get(args[0].upper())
     if length != len(args):
         raise CommandError(_UNKNOWN_ARGUMENT if length is None else _WRONG_ARITY)
@@ -112,7 +126,7 @@ def _select_jobs(migrations: SlotMigrations, args: Sequence[bytes]) -> list[Job]
 
 
 def _keyword(arg: bytes) -> bytes:
-    """valkey-cli 9.1 sends SLOTSRANGE with the zero byte that ends a string in C."""
+    """Return a keyword in upper case, without the trailing NUL that valkey-cli 9.1 sends after SLOTSRANGE."""
     return arg.upper().removesuffix(b"\0")
 
 
@@ -129,6 +143,7 @@ def take_ranges(args: tuple[bytes, ...]) -> tuple[int, tuple[bytes, ...]]:
 
 
 def _parse_ranges(bounds: Sequence[bytes]) -> int:
+    """Parse pairs of a first and a last slot into a slot set. Raises CommandError if they overlap."""
     slots = 0
     for first, last in zip(map(parse_slot, bounds[::2]), map(parse_slot, bounds[1::2]), strict=True):
         if first > last:
@@ -141,6 +156,7 @@ def _parse_ranges(bounds: Sequence[bytes]) -> int:
 
 
 def find_target(view: ClusterView, node_id: bytes) -> Node:
+    """Return the node with this ID. Raises CommandError unless it is a primary that can import from us."""
     node = view.nodes.get(node_id.decode("latin-1"))
     if node is None or node.handshake:
         raise CommandError(f"ERR Unknown node name: {node_id[:64].decode('utf-8', 'replace')}")
@@ -154,6 +170,7 @@ def find_target(view: ClusterView, node_id: bytes) -> Node:
 
 
 def check_can_migrate(view: ClusterView, slots: int) -> None:
+    """Raise CommandError unless this node is a working primary with data, and none of the slots is open."""
     if not view.myself.is_primary or view.feigns_failure:
         raise CommandError("ERR Slot migration can only be used on primary nodes.")
     if view.myself.is_witness:
@@ -163,6 +180,7 @@ def check_can_migrate(view: ClusterView, slots: int) -> None:
 
 
 def check_can_export(session: ServerSession, slots: int) -> None:
+    """Raise CommandError unless this node owns these slots, and may start to move them away now."""
     view = cluster_of(session).view
     check_can_migrate(view, slots)
     if slots & ~view.myself.slot_bits:

@@ -19,6 +19,7 @@ Metric = Callable[[int], int]
 
 
 def cluster_slot_stats(session: ServerSession, selection: bytes, *args: bytes) -> Reply:
+    """CLUSTER SLOT-STATS: report on this shard's slots in a `SLOTSRANGE`, or sorted with `ORDERBY`."""
     cluster_of(session)
     metrics = _metrics(session)
     if selection.upper() == b"SLOTSRANGE" and len(args) == 2:
@@ -38,6 +39,7 @@ def cluster_slot_stats(session: ServerSession, selection: bytes, *args: bytes) -
 
 
 def _metrics(session: ServerSession) -> dict[bytes, Metric]:
+    """Return each metric as a function of the slot. All but `key-count` need `cluster-slot-stats-enabled`."""
     used = [database for database in session.keyspace.databases if len(database)]
     metrics: dict[bytes, Metric] = {b"key-count": lambda slot: sum(db.count_belonging(slot) for db in used)}
     if (counters := session.server.traffic.slots) is not None:
@@ -51,13 +53,19 @@ def _metrics(session: ServerSession) -> dict[bytes, Metric]:
 
 
 def _shard_slots(session: ServerSession, first: int, last: int) -> Iterable[int]:
+    """The slots of this shard from `first` to `last`, inclusive."""
     ranges = ranges_of(session.server.traffic.shard_slots)
     return chain.from_iterable(range(max(start, first), min(end, last) + 1) for start, end in ranges)
 
 
 def _ordered(slots: Iterable[int], metric: Metric, options: Sequence[bytes]) -> list[int]:
-    """Slots with equal values stay in ascending order."""
-    limits, orders, rest = [], [], iter(options)
+    """Sort slots by a metric, according to `[LIMIT n] [ASC | DESC]`. The default is descending.
+
+    Slots with equal values stay in ascending order.
+    """
+    limits = []
+    orders = []
+    rest = iter(options)
     for option in map(bytes.upper, rest):
         if option in (b"ASC", b"DESC"):
             orders.append(option)

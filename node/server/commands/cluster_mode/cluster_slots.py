@@ -50,6 +50,12 @@ def cluster_flushslots(session: ServerSession) -> Reply:
 
 
 def cluster_setslot(session: ServerSession, slot: bytes, action: bytes, *rest: bytes) -> Reply:
+    """CLUSTER SETSLOT: open a slot for MIGRATE, close it, or assign it to a node.
+
+    A replayed request only follows what the primary did. A client's request that must not run yet blocks the
+    client, and is tried again. Inside a transaction, it cannot wait for that. The reply waits while the
+    replicas lack an IMPORTING mark, or while this node has yet to release the slot.
+    """
     if session.is_replay and session.server.cluster is None:
         return OK  # a standalone replica of a cluster's node has no slots
     cluster = cluster_of(session)
@@ -114,8 +120,10 @@ def _slots_in_ranges(subcommand: str, bounds: tuple[bytes, ...]) -> tuple[int, .
 
 
 def parse_ranges(bounds: Sequence[bytes]) -> Iterator[range]:
+    """Yield the slots of each pair of a first and a last slot. Raises CommandError for an invalid pair."""
     for first_text, last_text in zip(bounds[::2], bounds[1::2], strict=True):
-        first, last = parse_slot(first_text), parse_slot(last_text)
+        first = parse_slot(first_text)
+        last = parse_slot(last_text)
         if first > last:
             raise CommandError(f"ERR start slot number {first} is greater than end slot number {last}")
         yield range(first, last + 1)

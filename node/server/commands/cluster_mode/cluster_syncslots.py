@@ -37,9 +37,16 @@ class _Request(NamedTuple):
 
 
 def cluster_syncslots(session: ServerSession, kind: bytes, *args: bytes) -> Reply:
+    """Handle a request from the other side of a slot migration, or a replayed record of one.
+
+    ESTABLISH starts an import on this connection. EXPORT asks this node to start an export to the sender.
+    OUTCOME comes from a source that got no answer to its handoff, and asks whether we will never take the
+    slots. CAPA carries the keys in doubt that a MIGRATE sends ahead.
+    """
     if session.is_replay:
         return _follow(session, kind.upper(), args)
-    migrations, view = migrations_of(session), cluster_of(session).view
+    migrations = migrations_of(session)
+    view = cluster_of(session).view
     match kind.upper():
         case protocol.ESTABLISH if not session.in_exec:
             return _establish(session, args)
@@ -80,7 +87,13 @@ def _inherit_doubts(session: ServerSession, text: bytes) -> Reply:
 
 
 def _establish(session: ServerSession, args: tuple[bytes, ...]) -> Reply:
-    migrations, view = migrations_of(session), cluster_of(session).view
+    """Accept a source's request to import slots on this connection, or raise CommandError.
+
+    An obstacle that may pass is retried until the connection is half a node timeout old. A trailing
+    `DATABASES n` says that whole databases below `n` move with the slots.
+    """
+    migrations = migrations_of(session)
+    view = cluster_of(session).view
     has_homes = args[-2:-1] == (protocol.DATABASES,)
     sender, name, slots = _parse_from_member(session, args[:-2] if has_homes else args)
     databases = parse_int32(args[-1]) if has_homes else 1
@@ -95,7 +108,7 @@ def _establish(session: ServerSession, args: tuple[bytes, ...]) -> Reply:
     source = view.nodes.get(sender)
     if source is None or source.is_myself:
         raise _refusal("ERR Target node does not know the source node", ErrorCode.NOT_READY)
-    if obstacle := _passing_obstacle(session, source, slots):
+    if obstacle := _transient_obstacle(session, source, slots):
         if session.steady_ms - session.created_ms > session.server.config.cluster_node_timeout // 2:
             raise _refusal(f"ERR Target node {obstacle}", ErrorCode.NOT_READY)
         migrations.retry_soon(session, [b"CLUSTER", b"SYNCSLOTS", protocol.ESTABLISH, *args])
@@ -111,21 +124,25 @@ def _refusal(text: str, code: ErrorCode) -> CommandError:
 
 
 def _lack_of_databases(session: ServerSession, databases: int) -> str:
+    """Why this node cannot import databases up to number `databases - 1`, or an empty string."""
     if databases > 1 + len(session.keyspace.whole_databases):
         return f"It needs cluster-whole-databases yes and cluster-databases {databases} or more"
     return migrations_of(session).journal.why_databases_cannot_move()
 
 
 def _check_has_no_keys(session: ServerSession, slots: int) -> None:
-    """They may be the only copies, and a failed import would delete them."""
-    spread, *whole = session.keyspace.moving_with(slots)
+    """Raise CommandError if this node already has keys that belong to these slots.
+
+    They may be the only copies, and a failed import would delete them.
+    """
+    database_zero, *whole_databases = session.keyspace.moving_with(slots)
     for slot in slots_of(slots):
-        if spread.count_in_slot(slot):
+        if database_zero.count_in_slot(slot):
             raise _refusal(
                 f"ERR Target node has keys in slot {slot}; run shoal fix --search-multiple-owners",
                 ErrorCode.FAILED,
             )
-    for database in whole:
+    for database in whole_databases:
         if len(database):
             raise _refusal(
                 f"ERR Target node has keys in database {database.index} (home slot {database.home_slot})",
@@ -133,9 +150,10 @@ def _check_has_no_keys(session: ServerSession, slots: int) -> None:
             )
 
 
-def _passing_obstacle(session: ServerSession, source: Node, slots: int) -> str:
+def _transient_obstacle(session: ServerSession, source: Node, slots: int) -> str:
     """Why an import cannot start now, although it may in a moment."""
-    migrations, view = migrations_of(session), cluster_of(session).view
+    migrations = migrations_of(session)
+    view = cluster_of(session).view
     if slots & ~source.slot_bits:
         return "does not agree about current slot ownership"
     if slots & slots_in_stages(view, *Stage):
@@ -169,10 +187,12 @@ def _parse_from_member(session: ServerSession, args: tuple[bytes, ...]) -> _Requ
 
 def _parse(args: tuple[bytes, ...]) -> _Request:
     """Parse `SOURCE id` or `TARGET id`, `NAME name` and `SLOTSRANGE first last ...` in any order."""
-    ids, slots = {}, 0
+    ids = {}
+    slots = 0
     while args:
         if len(args) > 1 and re.fullmatch(rb"[0-9a-z]{40}", args[1]):
-            ids[args[0].upper()], args = args[1].decode(), args[2:]
+            ids[args[0].upper()] = args[1].decode()
+            args = args[2:]
         else:
             slots, args = take_ranges(args)
     sender = ids.get(b"SOURCE") or ids.get(b"TARGET")

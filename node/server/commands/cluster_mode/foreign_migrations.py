@@ -47,6 +47,7 @@ def forget_trimmed(server: Server) -> None:
 
 
 def _handoffs(server: Server) -> list[Handoff]:
+    """The present handoffs: those in the journal or, before the node has joined, those from its files."""
     if server.slot_migrations is None:
         return server.replication.loaded_imports
     return list(server.slot_migrations.journal.handoffs.values())

@@ -10,8 +10,12 @@ from shoal.node.server.state.link_proof import NONCE, TAG, answer_nonce, answer_
 
 
 def link_proof(session: ServerSession, step: bytes, text: bytes) -> Reply:
-    """It precedes AUTH, so a stranger gets no password. It needs no permission, and gives none."""
-    context, value = session.server.context, from_hex(text)
+    """Answer one step of the handshake: NONCE with our nonce, and a valid TAG with our own tag.
+
+    The command precedes AUTH, so that a stranger gets no password. It needs no permission, and gives none.
+    """
+    context = session.server.context
+    value = from_hex(text)
     if step.upper() == NONCE and len(value) == NONCE_BYTES:
         return Status(answer_nonce(context, session, value).hex().encode())
     if step.upper() == TAG and session.nonces:

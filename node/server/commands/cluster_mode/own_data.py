@@ -15,6 +15,7 @@ from shoal.node.server.server_session import ServerSession
 
 
 def own_data(session: ServerSession, *words: bytes) -> Reply:
+    """Run the replayed command in `words` on the selected database's own module data, or delete that data."""
     if not session.is_replaying or not session.db.index:
         raise CommandError("ERR OWN-DATA is only for the replication of a database above 0")
     if words == DELETE_OWN_DATA[1:]:

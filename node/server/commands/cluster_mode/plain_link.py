@@ -65,7 +65,11 @@ def plain_unblock(session: ServerSession, run_id: bytes, link: bytes, how: bytes
 
 
 def plain_scan(session: ServerSession, cursor: bytes, *args: bytes) -> Reply:
-    """Run SCAN. In database 0, stop at the first slot of another node, where the proxy continues."""
+    """Run SCAN. In database 0, stop at the first slot of another node, where the proxy continues.
+
+    Clients get tickets in place of cursors. A ticket shows its slot, as the remainder of a division by the
+    number of slots, so that any node can route it.
+    """
     server = session.server
     ticket = parse_cursor(cursor)
     served = server.gates.served
@@ -75,11 +79,11 @@ def plain_scan(session: ServerSession, cursor: bytes, *args: bytes) -> Reply:
         end = min(served.index(NOT_SERVED, slot), SLOT_COUNT)
     start = server.scan_tickets.redeem(ticket)
     text, keys = cast(tuple[bytes, list[bytes]], scan(session, b"%d" % start, *args))
-    following = int(text)
-    if end < SLOT_COUNT and not (following and following % SLOT_COUNT < end):
-        following = end
+    next_cursor = int(text)
+    if end < SLOT_COUNT and not (next_cursor and next_cursor % SLOT_COUNT < end):
+        next_cursor = end
         keys = [key for key in keys if key_slot(key) < end]
-    return [b"%d" % server.scan_tickets.issue(following), [*keys]]
+    return [b"%d" % server.scan_tickets.issue(next_cursor), [*keys]]
 
 
 def plain_received(session: ServerSession, still_open: bytes) -> Reply:

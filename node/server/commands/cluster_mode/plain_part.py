@@ -48,6 +48,7 @@ def plain_part(session: ServerSession, *argv: bytes) -> Reply:
 
 
 def _unblock(session: ServerSession, *arguments: bytes) -> Reply:
+    """CLIENT UNBLOCK for a cluster-wide ID. A plain client may be waiting for a command on another node."""
     number, how = parse_unblocking(*arguments)
     target = visible_clients(session).get(number)
     if target is None:

@@ -56,12 +56,16 @@ def plain_flush(session: ServerSession, bitmap: bytes, *argv: bytes) -> Reply:
         for database in databases:
             _flush_slot(session, database, slot)
         if session.clock_ns() > ends_ns:
-            covered &= (2 << slot) - 1
+            covered &= (2 << slot) - 1  # only the slots up to this one are done
             break
     return [bits_to_bitmap(covered), OK]
 
 
 def _permitted(session: ServerSession, argv: tuple[bytes, ...], *names: str) -> CommandEntry:
+    """Look up the client's command.
+
+    Raises CommandError unless it is among `names`, and the link may run it.
+    """
     if not session.is_link:
         raise CommandError("ERR This command is only for the links of a plain port")
     entry = session.server.table.find(list(argv))
@@ -73,11 +77,13 @@ def _permitted(session: ServerSession, argv: tuple[bytes, ...], *names: str) -> 
 
 
 def _is_whole_node(session: ServerSession, slots: int) -> bool:
+    """Whether `slots` are all in which this node can have keys, so that the command needs no filter."""
     view = cluster_of(session).view
     return slots == view.myself.slot_bits | view.importing_bits
 
 
 def _flush_slot(session: ServerSession, database: Database, slot: int) -> None:
+    """Delete and propagate a database's keys that belong to a slot. If that is its home slot, all do."""
     propagation = session.server.propagation
     if database.home_slot == slot:
         database.flush(lazily=True)

@@ -42,6 +42,7 @@ def restore_keys(session: ServerSession, *args: bytes) -> Reply:
 
 
 def _prepare(session: ServerSession, args: tuple[bytes, ...]) -> Preparation:
+    """Decode the large values in steps, and return the function that then restores all keys."""
     decoded = {}
     for key, body in _bodies(args).items():
         if takes_long(body):
@@ -50,12 +51,18 @@ def _prepare(session: ServerSession, args: tuple[bytes, ...]) -> Preparation:
 
 
 def _bodies(args: tuple[bytes, ...]) -> dict[bytes, bytes]:
+    """Return the encoded value of each key. The arguments come in triples of key, TTL and value."""
     return dict(zip(args[::3], args[2::3], strict=False))
 
 
 def _restore(session: ServerSession, args: tuple[bytes, ...], decoded: dict[bytes, Value]) -> Reply:
+    """Check all arriving keys, and then store them. `decoded` has the values that `_prepare` has read.
+
+    Without REPLACE, an existing key is an error, unless it came from this import and is unchanged since.
+    """
     arriving = unpack(args, decoded)
-    values, database = arriving.values, session.db
+    values = arriving.values
+    database = session.db
     slot = key_slot(args[0])
     if set(map(key_slot, values)) != {slot}:
         raise CommandError(OTHER_SLOT)

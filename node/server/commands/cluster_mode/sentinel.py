@@ -20,6 +20,10 @@ DISABLED = "ERR unknown command 'SENTINEL': a node is a Sentinel only with clust
 
 
 def _shard(session: ServerSession) -> SentinelView:
+    """Return this node's view as a Sentinel.
+
+    Raises CommandError if it is no single shard, or has no view yet.
+    """
     if not session.server.config.cluster_single_shard:
         raise CommandError(DISABLED)
     if known_view(session.server.context) is None:
@@ -28,6 +32,7 @@ def _shard(session: ServerSession) -> SentinelView:
 
 
 def _named(session: ServerSession, name: bytes) -> tuple[SentinelView, Node]:
+    """Return the Sentinel view and the primary. Raises CommandError unless `name` is that of this shard."""
     shard = _shard(session)
     if shard.primary is None or name != shard.name.encode():
         raise CommandError("ERR No such master with that name")
@@ -46,7 +51,10 @@ def sentinel_masters(session: ServerSession) -> Reply:
 
 
 def sentinel_master(session: ServerSession, name: bytes) -> Reply:
-    """Only an error makes node-redis ask another Sentinel, so a node that is out of touch sends one."""
+    """Describe the primary, or raise CommandError if this node is cut off or lacks its address.
+
+    Only an error makes node-redis ask another Sentinel.
+    """
     shard, primary = _named(session, name)
     if shard.is_down(primary) and shard.usable_sentinels < shard.quorum:
         raise CommandError("NOQUORUM This node does not reach the majority; ask another one")
@@ -56,7 +64,9 @@ def sentinel_master(session: ServerSession, name: bytes) -> Reply:
 
 
 def sentinel_get_master_addr_by_name(session: ServerSession, name: bytes) -> Reply:
-    """Many clients ask only the first Sentinel that answers, so a node names a primary that it cannot reach.
+    """Return the host and the port of the primary.
+
+    Many clients ask only the first Sentinel that answers, so a node names a primary that it cannot reach.
 
     The reply is null only where the address is known to be of no use: another node has taken it, or this node
     is the primary and cannot serve. A node that loads and knows no primary hangs up, as if it were down.
@@ -95,6 +105,7 @@ def sentinel_myid(session: ServerSession) -> Reply:
 
 
 def sentinel_ckquorum(session: ServerSession, name: bytes) -> Reply:
+    """Reply OK if enough voters are reachable to replace the primary, and otherwise NOQUORUM."""
     shard, _ = _named(session, name)
     usable = f"{shard.usable_sentinels} usable Sentinels."
     if (cluster := session.server.cluster) is None:
@@ -112,6 +123,9 @@ def sentinel_failover(session: ServerSession, name: bytes) -> Reply:
 
 
 def sentinel_reset(session: ServerSession, pattern: bytes) -> Reply:
-    """Charts send this so that Sentinel forgets removed pods. Here that would change who votes."""
+    """Return 1 if the pattern matches the shard's name, and reset nothing.
+
+    Helm charts send this so that Sentinel forgets removed pods. Here that would change who votes.
+    """
     shard = _shard(session)
     return int(shard.primary is not None and compile_glob(pattern)(shard.name.encode()))

@@ -10,6 +10,10 @@ from shoal.node.server.state.link_proof import require_member
 
 
 def shard_scope(session: ServerSession, node_id: bytes, *args: bytes) -> Reply:
+    """Limit this connection's next query to some slots and keys.
+
+    The sender must be a member that means us.
+    """
     require_member(session.server.context, session)
     if node_id != cluster_of(session).view.myself.id.encode():
         raise CommandError("ERR Another node has taken over this address")

@@ -12,6 +12,7 @@ from shoal.node.server.state.link_proof import require_member
 
 
 def cluster_config_set(session: ServerSession, *args: bytes) -> Reply:
+    """CLUSTER CONFIG-SET: change directives on all nodes, including those that join later."""
     cluster_of(session)
     if (shared := session.shared_state) is None:
         raise CommandError(IS_OFF)
@@ -20,7 +21,10 @@ def cluster_config_set(session: ServerSession, *args: bytes) -> Reply:
 
 
 def _require_config_set(session: ServerSession, args: tuple[bytes, ...]) -> None:
-    """An operator who has taken CONFIG away has usually left all of CLUSTER."""
+    """Raise CommandError unless the client may also run CONFIG SET with these arguments.
+
+    An operator who has taken CONFIG away has usually left all of CLUSTER.
+    """
     argv = [b"CONFIG", b"SET", *args]
     if (entry := session.server.table.look_up(argv)) is None:
         raise CommandError("ERR CLUSTER CONFIG-SET is off, because CONFIG is renamed or removed")
@@ -31,6 +35,7 @@ def _require_config_set(session: ServerSession, args: tuple[bytes, ...]) -> None
 def shared_sync(
     session: ServerSession, sender: bytes, receiver: bytes, digest: bytes, *entries: bytes
 ) -> Reply:
+    """SHARED-SYNC: exchange the records of shared users, functions and directives with another member."""
     require_member(session.server.context, session, sender.decode("latin-1"))
     if (shared := session.shared_state) is None:
         raise CommandError(IS_OFF)

@@ -25,7 +25,10 @@ _IS_MOVING = "ERR the slot {} is being migrated"
 
 
 def cluster_flushslot(session: ServerSession, number: bytes, *options: bytes) -> Reply:
-    """A whole database stays. Its users chose no slot, so it must not go with the keys of a hash tag."""
+    """Delete this node's keys in one slot, unless they are the hidden copy of a migration.
+
+    A database with a home slot stays. Its users chose no slot, so it must not go with the keys of a hash tag.
+    """
     hidden = 0 if session.is_replay else hidden_slots(cluster_of(session).view)
     slot = parse_slot(number)
     if [option.upper() for option in options] not in ([], [b"ASYNC"], [b"SYNC"]):
@@ -39,7 +42,10 @@ def cluster_flushslot(session: ServerSession, number: bytes, *options: bytes) ->
 
 
 def trimslots(session: ServerSession, *args: bytes) -> Reply:
-    """No client can use these keys. So the command stops after a slice, and runs again in the next turn."""
+    """Delete the keys of slots that this shard neither serves nor migrates.
+
+    No client can use these keys. So the command stops after a time slice, and runs again in the next turn.
+    """
     view = None if session.is_replay else cluster_of(session).view
     slots = _parse_slot_set(*args)
     if view is not None:
@@ -58,6 +64,7 @@ def trimslots(session: ServerSession, *args: bytes) -> Reply:
 
 
 def _parse_slot_set(keyword: bytes, count: bytes, *bounds: bytes) -> int:
+    """Parse `RANGES count first last ...` into a slot set."""
     if keyword.upper() != b"RANGES":
         raise CommandError("ERR missing ranges argument")
     if 2 * require_integer(count) != len(bounds):
@@ -71,11 +78,13 @@ def _parse_slot_set(keyword: bytes, count: bytes, *bounds: bytes) -> int:
 
 
 def _refuse_any(slots: int, error: str) -> None:
+    """Raise `error`, formatted with the lowest slot, unless the slot set is empty."""
     if slots:
         raise CommandError(error.format(next(slots_of(slots))))
 
 
 def _trim(session: ServerSession, slots: int) -> Iterator[None]:
+    """Delete and propagate the keys that belong to these slots. Yields after each batch."""
     for database in session.keyspace.moving_with(slots):
         for first, last in ranges_of(database.filed_under(slots)):
             while (slot := database.store.next_slot(first)) is not None and slot <= last:

@@ -71,6 +71,7 @@ def hotkeys_start(session: ServerSession, *args: bytes) -> Reply:
 
 
 def _positive(text: bytes, maximum: int, error: str) -> int:
+    """Parse a number from 1 to `maximum`, or raise `error`."""
     number = parse_integer(text)
     if number is None or not 1 <= number <= maximum:
         raise CommandError(f"ERR {error}")
@@ -78,6 +79,7 @@ def _positive(text: bytes, maximum: int, error: str) -> int:
 
 
 def _parse_metrics(count_text: bytes, rest: Iterator[bytes]) -> ProfileOptions:
+    """Parse the count of METRICS, and take that many names from `rest`."""
     count = _positive(count_text, 2, "METRICS count must be > 0 and <= 2")
     names = [name.upper() for name in islice(rest, count)]
     if len(names) < count:
@@ -90,13 +92,15 @@ def _parse_metrics(count_text: bytes, rest: Iterator[bytes]) -> ProfileOptions:
 
 
 def _parse_slots(session: ServerSession, count_text: bytes, rest: Iterator[bytes]) -> frozenset[int]:
+    """Parse the count of SLOTS, and take that many slots from `rest`. They must belong to this shard."""
     if not session.is_clustered:
         raise CommandError("ERR SLOTS parameter cannot be used in non-cluster mode")
     count = _positive(count_text, SLOT_COUNT, f"SLOTS count must be between 1 and {SLOT_COUNT}")
     texts = list(islice(rest, count))
     if len(texts) < count:
         raise CommandError("ERR not enough slot numbers provided")
-    slots, ours = frozenset(map(parse_slot, texts)), session.server.traffic.shard_slots
+    slots = frozenset(map(parse_slot, texts))
+    ours = session.server.traffic.shard_slots
     for slot in slots:
         if not ours >> slot & 1:
             raise CommandError(f"ERR slot {slot} not handled by this node")
@@ -164,8 +168,12 @@ def hotkeys_get(session: ServerSession) -> Reply:
 
 
 def _describe(profile: KeyProfile, shard_slots: int) -> Reply:
-    options, time, net = profile.options, profile.nanoseconds, profile.net_bytes
-    ratio, has_slots = options.ratio, bool(options.slots)
+    """Render a profile as Redis does. The totals for all commands are estimated from the samples."""
+    options = profile.options
+    time = profile.nanoseconds
+    net = profile.net_bytes
+    ratio = options.ratio
+    has_slots = bool(options.slots)
     samples_slots = has_slots and ratio > 1
     ranges = slot_ranges(sorted(options.slots)) or ranges_of(shard_slots)
     fields: list[tuple[bytes, bool, Reply]] = [
@@ -190,6 +198,10 @@ def _describe(profile: KeyProfile, shard_slots: int) -> Reply:
 
 
 def _costliest(costs: KeyCosts, count: int, unit: int) -> Reply:
+    """The `count` costliest keys and their costs in `unit`, in one flat list.
+
+    Costs below one unit are omitted.
+    """
     flat: list[Reply] = []
     for key, cost in costs.by_key.most_common(count):
         if cost >= unit:

@@ -56,7 +56,10 @@ def info(session: ServerSession, *sections: bytes) -> Reply:
 
 
 def _what_is_missing(session: ServerSession) -> str:
-    """The proxy replaces this if it adds the other nodes. In a transaction or a script, it cannot."""
+    """Return an INFO section that says how many nodes and slots this node's figures leave out.
+
+    The proxy replaces it if it adds the other nodes. In a transaction or a script, it cannot.
+    """
     cluster = session.server.cluster
     others = [] if cluster is None else [node.slot_count for node in cluster.view.others()]
     return cluster_info.incomplete_section(len(others), sum(others)) if others else ""
@@ -76,6 +79,7 @@ def info_part(session: ServerSession, *sections: bytes) -> Reply:
 
 
 def _with_keysizes(session: ServerSession, text: str) -> Steps:
+    """Scan the dataset in steps, and reply with `text` followed by the section `keysizes`."""
     section = yield from keysizes_section(session.keyspace)
     return _reply(f"{text}\r\n{section}" if text else section)
 

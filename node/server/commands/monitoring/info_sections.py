@@ -70,6 +70,10 @@ def sentinel_info_text(session: ServerSession, wanted: Iterable[str]) -> str:
 
 
 def _text(server: Server, sections: Mapping[str, Callable[[Server], str]], names: Iterable[str]) -> str:
+    """Join the named sections, each with its title and its constant fields.
+
+    Only a single shard has `sentinel`.
+    """
     parts: list[str] = []
     for name in names:
         if name != "sentinel" or server.config.cluster_single_shard:
@@ -94,13 +98,21 @@ def _version_lines(release: Release) -> str:
 
 
 def _server(server: Server, *, as_sentinel: bool = False, as_standalone: bool = False) -> str:
-    facts, config, now_ms = server.host.facts(), server.config, server.keyspace.now_ms
+    """The section `server`.
+
+    The flags give it the mode and the port that a Sentinel or plain client expects.
+    """
+    facts = server.host.facts()
+    config = server.config
     uptime = (server.keyspace.steady_ms - server.started_ms) // 1000
-    mode, port = "cluster" if config.cluster_enabled else "standalone", config.port or config.tls_port
+    mode = "cluster" if config.cluster_enabled else "standalone"
+    port = config.port or config.tls_port
     if as_sentinel:
-        mode, port = "sentinel", config.cluster_sentinel_port
+        mode = "sentinel"
+        port = config.cluster_sentinel_port
     if as_standalone:
-        mode, port = "standalone", config.cluster_plain_port or config.cluster_plain_tls_port or port
+        mode = "standalone"
+        port = config.cluster_plain_port or config.cluster_plain_tls_port or port
     emulation = server.gates.emulation
     mode_field = "server_mode" if emulation and emulation.release.is_rebranded else "redis_mode"
     return (
@@ -124,7 +136,7 @@ def _server(server: Server, *, as_sentinel: bool = False, as_standalone: bool = 
         f"uptime_in_days:{uptime // 86400}\r\n"
         f"hz:{config.hz}\r\n"
         f"configured_hz:{config.hz}\r\n"
-        f"lru_clock:{(now_ms // 1000) & 0xFFFFFF}\r\n"
+        f"lru_clock:{(server.keyspace.now_ms // 1000) & 0xFFFFFF}\r\n"
         f"executable:{facts.executable}\r\n"
         f"config_file:{config.file or ''}\r\n"
         "io_threads_active:0\r\n"
@@ -136,6 +148,7 @@ def _server(server: Server, *, as_sentinel: bool = False, as_standalone: bool = 
 
 @lru_cache(maxsize=1)
 def _listeners(bind: tuple[str, ...], port: int, unixsocket: str, tls_port: int) -> str:
+    """The `listenerN` lines of the section `server`."""
     listeners = []
     binds = ",".join([f"bind={address}" for address in bind])
     if port:
@@ -156,7 +169,11 @@ def _shutdown(server: Server) -> str:
 
 
 def _clients(server: Server, *, as_standalone: bool = False) -> str:
-    """`as_standalone` counts a plain client once: on its proxy, or by its link if it waits or watches."""
+    """The section `clients`.
+
+    With `as_standalone`, the sum over all nodes has each plain client once: it counts on its proxy, or by its
+    link if it waits or watches.
+    """
     replicas = subscribers = watching = with_deadline = most_output = 0
     watched: set[object] = set()
     for session in server.context.active_clients.all():
@@ -171,7 +188,8 @@ def _clients(server: Server, *, as_standalone: bool = False) -> str:
             watched.update(session.watched)
         if session.out_bytes > most_output:
             most_output = session.out_bytes
-    connected, blocked = len(server.sessions) - replicas, len(server.blocked)
+    connected = len(server.sessions) - replicas
+    blocked = len(server.blocked)
     if as_standalone:
         connected = sum([not session.is_of_node for session in server.sessions.values()])
         blocked -= len(server.blocked.by_reason(BlockReason.FORWARDED))
@@ -195,7 +213,8 @@ def _script_memory(server: Server) -> str:
     """The memory of the Lua interpreters and of the stored source code."""
     scripts = server.scripts
     libraries = scripts.functions.libraries
-    in_eval, in_functions = scripts.memory_bytes, scripts.functions.memory_bytes
+    in_eval = scripts.memory_bytes
+    in_functions = scripts.functions.memory_bytes
     functions = sum([len(library.functions) for library in libraries.values()]) if libraries else 0
     kept_scripts = sum(map(len, scripts.cache.by_body))
     kept_functions = sum(map(len, server.keyspace.functions))
@@ -217,12 +236,18 @@ def _script_memory(server: Server) -> str:
 
 
 def _memory(server: Server) -> str:
-    config, keyspace, memory, host = server.config, server.keyspace, server.memory, server.host
-    resident, system_memory = host.resident_bytes(), host.facts().system_memory_bytes
+    config = server.config
+    keyspace = server.keyspace
+    memory = server.memory
+    host = server.host
+    resident = host.resident_bytes()
+    system_memory = host.facts().system_memory_bytes
     client_bytes = memory.client_bytes()
     uncounted = client_bytes + memory.job_bytes()
     used = memory.used_bytes(uncounted)
-    peak, backlog_bytes, held = memory.peak_bytes, memory.backlog_bytes, used + memory.startup_bytes
+    peak = memory.peak_bytes
+    backlog_bytes = memory.backlog_bytes
+    expected_resident = used + memory.startup_bytes
     dataset = keyspace.data_bytes
     overhead = used - dataset
     for_replicas = 0
@@ -249,8 +274,8 @@ def _memory(server: Server) -> str:
         f"maxmemory_human:{human_bytes(config.maxmemory)}\r\n"
         f"maxmemory_policy:{config.maxmemory_policy}\r\n"
         f"{_script_memory(server)}"
-        f"mem_fragmentation_ratio:{resident / held if held else 1:.2f}\r\n"
-        f"mem_fragmentation_bytes:{resident - held}\r\n"
+        f"mem_fragmentation_ratio:{resident / expected_resident if expected_resident else 1:.2f}\r\n"
+        f"mem_fragmentation_bytes:{resident - expected_resident}\r\n"
         f"mem_not_counted_for_evict:{uncounted}\r\n"
         f"mem_clients_normal:{client_bytes}\r\n"
         f"mem_clients_slaves:{for_replicas}\r\n"
@@ -266,6 +291,7 @@ def _memory(server: Server) -> str:
 
 
 def _kept_copies(server: Server) -> str:
+    """The fields about old datasets that were saved aside before their deletion, if there were any."""
     last_copy = server.replication.last_copy
     if not (last_copy.files or last_copy.failures):
         return ""
@@ -276,7 +302,8 @@ def _kept_copies(server: Server) -> str:
 
 
 def _persistence(server: Server) -> str:
-    state, now = server.rdb, server.keyspace.now_ms // 1000
+    state = server.rdb
+    now = server.keyspace.now_ms // 1000
     since = state.in_progress_since
     return (
         f"loading:{int(server.loading)}\r\n"
@@ -305,9 +332,11 @@ def _snapshot_progress(server: Server) -> str:
     The copy-on-write fields count values that were copied before a write, since there are no forked pages.
     """
     snapshot = next(iter(server.keyspace.snapshots), None)
-    written, total, copied = (
-        (snapshot.keys_written, snapshot.total, snapshot.copied) if snapshot is not None else (0, 0, 0)
-    )
+    written = total = copied = 0
+    if snapshot is not None:
+        written = snapshot.keys_written
+        total = snapshot.total
+        copied = snapshot.copied
     return (
         f"current_cow_peak:{copied}\r\n"
         f"current_cow_size:{copied}\r\n"
@@ -322,7 +351,9 @@ def _loading(loading: Loading | None, now: int) -> str:
     """The progress of loading, and the remaining time at the rate so far."""
     if loading is None:
         return ""
-    loaded, total, seconds = loading.loaded_bytes, loading.total_bytes, max(now - loading.since, 1)
+    loaded = loading.loaded_bytes
+    total = loading.total_bytes
+    seconds = max(now - loading.since, 1)
     return (
         f"loading_start_time:{loading.since}\r\n"
         f"loading_total_bytes:{total}\r\n"
@@ -334,7 +365,8 @@ def _loading(loading: Loading | None, now: int) -> str:
 
 
 def _aof(aof: AofState, now: int) -> str:
-    since, is_on = aof.rewriting_since, aof.state is not AofMode.OFF
+    since = aof.rewriting_since
+    is_on = aof.state is not AofMode.OFF
     lines = (
         f"aof_enabled:{int(is_on)}\r\n"
         f"aof_rewrite_in_progress:{int(since is not None)}\r\n"
@@ -365,7 +397,8 @@ def _is_loading_async(server: Server) -> bool:
 
 
 def _stats(server: Server) -> str:
-    statistics, keyspace = server.statistics, server.keyspace
+    statistics = server.statistics
+    keyspace = server.keyspace
     return (
         f"total_connections_received:{statistics.connections_received}\r\n"
         f"total_commands_processed:{statistics.commands}\r\n"
@@ -424,7 +457,8 @@ def _stats(server: Server) -> str:
 
 def _cpu(server: Server) -> str:
     times = server.host.cpu_times()
-    system, user = f"{times.system:.6f}", f"{times.user:.6f}"
+    system = f"{times.system:.6f}"
+    user = f"{times.user:.6f}"
     return (
         f"used_cpu_sys:{system}\r\n"
         f"used_cpu_user:{user}\r\n"
@@ -443,14 +477,16 @@ def _modules(server: Server) -> str:
 
 @lru_cache(maxsize=1)
 def _module_lines(names: tuple[str, ...], versions: tuple[tuple[str, int], ...]) -> str:
-    about, version_of = "api=1,filters=0,usedby=[],using=[],options=[]", dict(versions)
+    about = "api=1,filters=0,usedby=[],using=[],options=[]"
+    version_of = dict(versions)
     return "".join([f"module:name={name},ver={version_of.get(name, 1)},{about}\r\n" for name in names])
 
 
 def _commandstats(server: Server) -> str:
     lines = []
     for entry in server.table.used_entries():
-        calls, microseconds = entry.calls, entry.microseconds
+        calls = entry.calls
+        microseconds = entry.microseconds
         lines.append(
             f"cmdstat_{entry.spec.full_name}:calls={calls},usec={microseconds},"
             f"usec_per_call={microseconds / calls if calls else 0:.2f},"
@@ -493,6 +529,10 @@ def _cluster(server: Server) -> str:
 
 
 def _sentinel(server: Server, session: ServerSession | None = None) -> str:
+    """The section `sentinel`.
+
+    The primary is `odown` if the majority has failed it, and `sdown` if only this node takes it for down.
+    """
     shard = SentinelView(server.context, session) if known_view(server.context) else None
     if shard is None or shard.primary is None:
         return "sentinel_masters:0\r\nsentinel_tilt:0\r\n"

@@ -122,6 +122,7 @@ def _draw(name: str, event: LatencyEvent, now: int) -> str:
 
 
 def _mark(height: int) -> str:
+    """One character of a bar, given how far the bar reaches above the bottom of this row."""
     if height < 0:
         return " "
     return _GRAPH_MARKS[height] if height < len(_GRAPH_MARKS) else "|"
@@ -152,6 +153,7 @@ def latency_doctor(session: ServerSession) -> Reply:
 
 
 def _findings(server: Server) -> Iterator[str]:
+    """Yield the lines of LATENCY DOCTOR: a summary of each event's spikes, and then advice."""
     if not server.config.latency_monitor_threshold:
         yield "Nothing is being watched. CONFIG SET latency-monitor-threshold <milliseconds> starts it."
         return

@@ -63,7 +63,7 @@ help_command("MEMORY", since="4.0.0")
     arguments=(key_arg(), Arg("count", "integer", token="SAMPLES", optional=True)),
 )
 def memory_usage(session: ServerSession, key: bytes, *options: bytes) -> Reply:
-    """SAMPLES is accepted, but every value knows its size."""
+    """Return the size of a key and its value. SAMPLES is ignored, because every value knows its size."""
     for name, number in zip_longest(options[::2], options[1::2]):
         if name.lower() != b"samples" or number is None or require_integer(number) < 0:
             raise CommandError("ERR syntax error")
@@ -88,10 +88,13 @@ def memory_usage(session: ServerSession, key: bytes, *options: bytes) -> Reply:
 def memory_stats(session: ServerSession) -> Reply:
     server = session.server
     memory = server.memory
-    used, keys = memory.used_bytes(), len(server.keyspace)
-    dataset, peak = server.keyspace.data_bytes, memory.peak_bytes
-    overhead, resident = used - dataset, server.host.resident_bytes()
-    held = used + memory.startup_bytes
+    used = memory.used_bytes()
+    keys = len(server.keyspace)
+    dataset = server.keyspace.data_bytes
+    peak = memory.peak_bytes
+    overhead = used - dataset
+    resident = server.host.resident_bytes()
+    expected_resident = used + memory.startup_bytes
     return {
         b"peak.allocated": peak,
         b"total.allocated": used,
@@ -111,8 +114,8 @@ def memory_stats(session: ServerSession) -> Reply:
         b"dataset.bytes": dataset,
         b"dataset.percentage": dataset * 100 / used if used else 0.0,
         b"peak.percentage": used * 100 / peak if peak else 0.0,
-        b"fragmentation": resident / held if held else 1.0,
-        b"fragmentation.bytes": resident - held,
+        b"fragmentation": resident / expected_resident if expected_resident else 1.0,
+        b"fragmentation.bytes": resident - expected_resident,
         **_UNMEASURED,
     }
 
@@ -135,10 +138,12 @@ def memory_doctor(session: ServerSession) -> Reply:
 
 
 def _findings(server: Server) -> Iterator[str]:
-    facts, config, resident = server.host.facts(), server.config, server.host.resident_bytes()
+    """Yield a line of MEMORY DOCTOR for each problem that it finds."""
+    facts = server.host.facts()
+    resident = server.host.resident_bytes()
     if server.gates.is_out_of_memory:
         yield "More memory is used than maxmemory allows: commands that need more are refused."
-    if not config.maxmemory and resident * MUCH_OVERHEAD > facts.system_memory_bytes > 0:
+    if not server.config.maxmemory and resident * MUCH_OVERHEAD > facts.system_memory_bytes > 0:
         yield "Half of this machine's memory is used, and no maxmemory is set."
     if server.host.peak_resident_bytes() > MUCH_OVERHEAD * resident:
         yield "There was a time when much more memory was used than now."

@@ -12,6 +12,7 @@ _ONE_NAME = str.maketrans("\r\n:", "___")
 
 
 def plug_in_sections(call: Call, wanted: Iterable[str]) -> Iterator[str]:
+    """Yield the plug-ins' sections that are asked for by name, by prefix, or by `modules` or `everything`."""
     words = set(map(str.lower, wanted))
     for prefix, function in INFO_FUNCTIONS.items():
         wants_all = not words.isdisjoint(("modules", "everything", prefix))

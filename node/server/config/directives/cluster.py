@@ -50,7 +50,10 @@ def _sentinel_name(name: str) -> None:
 
 
 class _Secrets(Words):
-    """A recorded handshake lets an attacker test guesses offline, so short secrets are refused."""
+    """`cluster-secret`: one or more secrets.
+
+    Short ones are refused, because a recorded handshake lets an attacker test guesses offline.
+    """
 
     def read(self, args: Sequence[str], current: tuple[str, ...]) -> tuple[str, ...]:
         secrets = super().read(args, current)
@@ -60,7 +63,7 @@ class _Secrets(Words):
 
 
 def parse_seed(text: str) -> Seed:
-    """`HOST:PORT` names a client port. The bus port is 10000 higher, unless `@BUS-PORT` follows."""
+    """Parse `HOST:PORT`, a client port. The bus port is 10000 higher, unless `@BUS-PORT` follows."""
     match = _match_seed(text)
     if match is None:
         raise DirectiveError("a seed must be HOST:PORT, [IPV6]:PORT or HOST:PORT@BUS-PORT")
@@ -72,6 +75,8 @@ def parse_seed(text: str) -> Seed:
 
 
 class _Seeds(Words):
+    """`cluster-seeds`: addresses for `parse_seed`, separated by spaces or commas."""
+
     def read(self, args: Sequence[str], current: tuple[str, ...]) -> tuple[str, ...]:
         seeds = tuple(" ".join(args).replace(",", " ").split())
         for seed in seeds:
@@ -140,6 +145,7 @@ class ClusterDirectives:
         "auto", ("auto", "yes", "no"), cluster_field="fast_failover", origin="shoal", shareable=True
     )
     cluster_resolve_hostnames = YesNo(False, cluster_field="resolve_hostnames", origin="shoal")
+    cluster_hide_partial_slot_map = YesNo(False, origin="shoal")
     cluster_announce_human_nodename = Text(
         "", _human_name, cluster_field="announce_human_name", origin="newer"
     )

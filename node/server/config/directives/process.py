@@ -32,10 +32,11 @@ _TITLE_VARIABLES = frozenset(
 
 
 def _title_template(template: str) -> None:
+    """Raise DirectiveError unless each `{field}` of `proc-title-template` is a known variable, as it is."""
     try:
         parts = list(Formatter().parse(template))
     except ValueError:
-        parts = [("", "", None, None)]
+        parts = [("", "", None, None)]  # a field without a name, which is refused below
     for _, name, form, conversion in parts:
         if name is not None and (name not in _TITLE_VARIABLES or form or conversion):
             raise DirectiveError("template format is invalid or contains unknown variables")

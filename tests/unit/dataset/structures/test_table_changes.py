@@ -40,7 +40,7 @@ class TableChanges(RuleBasedStateMachine):
 
     @initialize(secret=st.binary(max_size=2), size=st.integers(0, len(KEYS)))
     def begin(self, secret: bytes, size: int) -> None:
-        HASHING.secret = secret
+        HASHING.use_secret(secret)
         self.put_all(0, size, 0)
 
     @rule(start=STARTS, count=COUNTS, value=st.integers(1, 9))

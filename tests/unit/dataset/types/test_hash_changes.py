@@ -54,7 +54,7 @@ class HashChanges(RuleBasedStateMachine):
 
     @initialize(secret=st.binary(max_size=2))
     def begin(self, secret: bytes) -> None:
-        HASHING.secret = secret
+        HASHING.use_secret(secret)
 
     @rule(pairs=PAIRS)
     def make_another(self, pairs: list[tuple[bytes, bytes]]) -> None:

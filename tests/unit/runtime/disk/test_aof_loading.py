@@ -50,7 +50,9 @@ def test_an_aof_truncated_at_any_byte_loads_its_complete_commands(tmp_path: Path
     assert len(data) == states[-1][0] > 3000
     found = AofNode(tmp_path)
     for size in range(len(data) + 1) if not annotated else range(0, len(data), 97):
-        increment.write_bytes(data[:size])
+        with increment.open("r+b") as file:  # emptying it first would make ext4 write it to the disk
+            file.write(data[:size])
+            file.truncate()
         found.load()
         assert found.digest == max(state for state in states if state[0] <= size)[1], size
         assert increment.stat().st_size <= size

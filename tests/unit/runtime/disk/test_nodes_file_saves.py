@@ -126,7 +126,8 @@ def test_on_a_full_disk_a_node_does_not_vote_and_announces_its_saved_state(tmp_p
     assert isinstance(answer, Ping) and answer.header.current_epoch == 6
 
 
-def test_an_election_winner_takes_over_only_after_saving(tmp_path: Path) -> None:
+@pytest.mark.parametrize("is_takeover", [False, True], ids=["a win is undone", "a takeover waits"])
+def test_a_replica_takes_over_only_after_saving(tmp_path: Path, is_takeover: bool) -> None:
     stage = Stage(D, members=tuple(node for node in Stage(D).members.values() if node.id in (A, B, C, D)))
     node = NodeOnStage(tmp_path, stage)
     server = node.server
@@ -134,8 +135,8 @@ def test_an_election_winner_takes_over_only_after_saving(tmp_path: Path) -> None
     stage.step(ev.ReplicationProgress(100, True, stage.now_ms))
     assert [m for m in node.perform(stage.fails(A, by=B)) if isinstance(m, FailoverAuthRequest)]
     stage.votes(B, epoch=6)
-    won = stage.votes(C, epoch=6)
-    assert fx.BecomePrimary() in won
+    won = stage.step(ev.Failover(ev.FailoverMode.TAKEOVER)) if is_takeover else stage.votes(C, epoch=6)
+    assert fx.BecomePrimary(may_undo=not is_takeover) in won
     node.fill_disk()
     sent = node.perform(won)
     assert not server.is_primary
@@ -146,9 +147,10 @@ def test_an_election_winner_takes_over_only_after_saving(tmp_path: Path) -> None
         assert message.header.replica_of == A
         assert message.header.config_epoch == 1
     node.perform([])
-    assert server.is_primary
+    assert server.is_primary == is_takeover
+    assert ("myself,master" in node.saved) == is_takeover
     (answer,) = node.perform(stage.receive(C, stage.ping(C, MessageType.PING)))
-    assert answer.header is not None and answer.header.config_epoch == 6
+    assert answer.header is not None and answer.header.config_epoch == (7 if is_takeover else 1)
 
 
 def test_a_failed_non_durable_save_is_retried_and_holds_nothing_back(tmp_path: Path) -> None:

@@ -13,9 +13,10 @@ from shoal.cluster.bus.messages import Header, NodeFlag, Publish
 from shoal.cluster.bus.wire import encode
 from shoal.cluster.effects import Send
 from shoal.cluster.events import LinkClosed, MessageReceived
-from shoal.node.runtime.network.cluster_bus import INBOUND_SEND_BUFFER_BYTES, UNKNOWN_PEER_PACKET_BYTES, Bus
+from shoal.node.runtime.network.bus_link import UNKNOWN_PEER_PACKET_BYTES
+from shoal.node.runtime.network.cluster_bus import INBOUND_SEND_BUFFER_BYTES, Bus
 from tests.patience import DEADLINE_SECONDS
-from tests.unit.runtime.network.bus_events import MEMBER, STRANGER, RecordingHandler, until
+from tests.unit.runtime.network.bus_events import MEMBER, STRANGER, RecordingHandler, served_bus, until
 
 LIMIT = 500_000
 MESSAGE = Publish(None, [(b"channel", b"x" * 100_000)])
@@ -40,8 +41,7 @@ def from_node(node_id: str, payload_size: int) -> bytes:
 
 
 async def test_the_kernel_probes_an_inbound_link() -> None:
-    async with trio.open_nursery() as nursery:
-        bus = Bus(RecordingHandler(), nursery)
+    async with served_bus(RecordingHandler()) as bus:
         with accept(bus):
             (link,) = bus.links.values()
             await until(lambda: link.socket is not None)
@@ -51,8 +51,7 @@ async def test_the_kernel_probes_an_inbound_link() -> None:
 
 @pytest.mark.parametrize(("members", "seconds"), [(2, 5), (20, 5), (100, 25)])
 async def test_a_silent_link_gets_more_time_in_a_large_cluster(autojump_clock, members, seconds) -> None:
-    async with trio.open_nursery() as nursery:
-        bus = Bus(RecordingHandler(members), nursery)
+    async with served_bus(RecordingHandler(members)) as bus:
         with accept(bus):
             await trio.sleep(seconds - 0.1)
             assert bus.links
@@ -62,9 +61,8 @@ async def test_a_silent_link_gets_more_time_in_a_large_cluster(autojump_clock, m
 
 @pytest.mark.parametrize("configured", [LIMIT, 0])
 async def test_a_link_over_the_limit_is_counted_and_closed(configured: int) -> None:
-    async with trio.open_nursery() as nursery:
-        handler = RecordingHandler()
-        bus = Bus(handler, nursery)
+    handler = RecordingHandler()
+    async with served_bus(handler) as bus:
         bus.send_buffer_limit = configured
         with accept(bus):
             (link,) = bus.links
@@ -81,9 +79,8 @@ async def test_a_link_over_the_limit_is_counted_and_closed(configured: int) -> N
 
 
 async def test_only_a_member_may_send_a_long_packet() -> None:
-    async with trio.open_nursery() as nursery:
-        handler = RecordingHandler()
-        bus = Bus(handler, nursery)
+    handler = RecordingHandler()
+    async with served_bus(handler) as bus:
         with accept(bus) as member, accept(bus) as stranger:
             member_link, stranger_link = bus.links
             for link, sender in ((member, MEMBER), (stranger, STRANGER)):
@@ -99,9 +96,8 @@ async def test_the_oldest_unknown_peer_is_closed_at_the_limit_but_no_member(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr("shoal.node.runtime.network.cluster_bus.MAX_UNKNOWN_PEERS", 2)
-    async with trio.open_nursery() as nursery:
-        handler = RecordingHandler()
-        bus = Bus(handler, nursery)
+    handler = RecordingHandler()
+    async with served_bus(handler) as bus:
         with accept(bus) as member:
             member.sendall(from_node(MEMBER, 0))
             await until(lambda: bool(handler.events))
@@ -112,9 +108,8 @@ async def test_the_oldest_unknown_peer_is_closed_at_the_limit_but_no_member(
 
 
 async def test_publishes_that_arrive_together_share_a_turn_and_keep_their_order() -> None:
-    async with trio.open_nursery() as nursery:
-        handler = RecordingHandler()
-        bus = Bus(handler, nursery)
+    handler = RecordingHandler()
+    async with served_bus(handler) as bus:
         light = [encode(Publish(None, [(b"channel", b"%d" % number)])) for number in range(4)]
         packets = [*light[:2], from_node(MEMBER, 0), *light[2:]]
         with accept(bus) as member:
@@ -129,8 +124,7 @@ async def test_publishes_that_arrive_together_share_a_turn_and_keep_their_order(
 
 
 async def test_each_link_gets_its_own_messages_of_a_batch_in_order() -> None:
-    async with trio.open_nursery() as nursery:
-        bus = Bus(RecordingHandler(), nursery)
+    async with served_bus(RecordingHandler()) as bus:
         one, two = Publish(None, [(b"channel", b"1")]), Publish(None, [(b"channel", b"2")], sharded=True)
         with accept(bus) as replica, accept(bus) as other:
             first, second = bus.links
@@ -142,9 +136,8 @@ async def test_each_link_gets_its_own_messages_of_a_batch_in_order() -> None:
 
 
 async def test_many_links_share_a_turn_but_a_flood_lets_other_tasks_run() -> None:
-    async with trio.open_nursery() as nursery:
-        handler = RecordingHandler()
-        bus = Bus(handler, nursery)
+    handler = RecordingHandler()
+    async with served_bus(handler) as bus:
         with ExitStack() as stack:
             peers = [stack.enter_context(accept(bus)) for _ in range(30)]
             await trio.testing.wait_all_tasks_blocked()

@@ -16,11 +16,10 @@ from shoal.cluster.bus.wire import PacketReader, decode, encode
 from shoal.cluster.effects import CloseLink, Connect, Send
 from shoal.cluster.settings import MAX_BUSY_SECONDS, ClusterSettings, max_busy_seconds
 from shoal.node.runtime.disk.disk import Disk
-from shoal.node.runtime.network.cluster_bus import Bus
 from shoal.node.runtime.network.heartbeat import Heartbeat
 from shoal.node.runtime.process.blocking_io import BLOCKING_IO
 from shoal.node.runtime.system import let_links_read
-from tests.unit.runtime.network.bus_events import RecordingHandler, until
+from tests.unit.runtime.network.bus_events import RecordingHandler, served_bus, until
 
 NODE = "a" * 40
 HEADER = Header(NODE, 1, 1, 0, bytes(2048), None, "", 7000, 17000, 0, NodeFlag.PRIMARY, cluster_ok=True)
@@ -33,8 +32,7 @@ async def test_a_heartbeat_never_lands_inside_another_packet() -> None:
     """The peer reads slowly, so that packets are cut at any place, while two threads send."""
     handler, is_over, received = RecordingHandler(), ThreadEvent(), bytearray()
     with socket.create_server(("127.0.0.1", 0)) as listening:
-        async with trio.open_nursery() as nursery:
-            bus = Bus(handler, nursery)
+        async with served_bus(handler) as bus:
             bus.connect(Connect(1, NODE, *listening.getsockname()))
             await until(lambda: bool(handler.events))
             theirs, _ = listening.accept()
@@ -78,8 +76,7 @@ async def test_the_last_packet_reaches_a_member_whose_outbound_link_is_backed_up
         ours, _ = listening.accept()
         ours.setblocking(False)
         theirs.sendall(encode(HEARTBEAT))
-        async with trio.open_nursery() as nursery:
-            bus = Bus(handler, nursery)
+        async with served_bus(handler) as bus:
             bus.accept(ours)
             bus.connect(Connect(1, NODE, *listening.getsockname()))
             await until(lambda: len(handler.events) == 2)

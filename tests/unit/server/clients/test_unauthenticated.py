@@ -7,7 +7,7 @@ import pytest
 from shoal.cluster.effects import LogLine
 from shoal.node.server.client_input import TURNS_PER_ROUND
 from shoal.node.server.clients.client_limits import LOGIN_GRACE_MS, TOO_MANY_CLIENTS
-from shoal.node.server.state.context import STRANGER_LOG_INTERVAL_MS
+from shoal.node.server.state.context import UNAUTHENTICATED_LOG_INTERVAL_MS
 from tests.unit.server.client import World
 
 ADDRESS = "127.0.0.1:1"
@@ -47,7 +47,7 @@ def test_strangers_cannot_fill_the_log():
         for _ in range(10):
             world.client().send(b"POST / HTTP/1.1\r\n")
         assert sum(isinstance(effect, LogLine) for effect in world.server.effects) == expected
-        world.pass_time(STRANGER_LOG_INTERVAL_MS)
+        world.pass_time(UNAUTHENTICATED_LOG_INTERVAL_MS)
 
 
 @pytest.mark.parametrize("empty", [b"*0\r\n", b"*-1\r\n", b"\r\n"])

@@ -52,6 +52,21 @@ def test_slow_commands_are_kept_newest_first_and_secrets_are_not() -> None:
     assert newest[2] == 20_000 and newest[4] == "127.0.0.1:50000"
 
 
+@pytest.mark.parametrize(
+    "line",
+    [
+        "MIGRATE host 1 auth 0 1000 AUTH secret",
+        "MIGRATE host 1 k 0 1000 AUTH first AUTH2 user secret",
+        "HELLO 2 SETNAME auth AUTH default secret",
+    ],
+)
+def test_an_earlier_argument_named_auth_does_not_reveal_a_password(line: str) -> None:
+    client = slow_world(10_000).client()
+    client(*line.split())
+    (entry,) = client("SLOWLOG", "GET")
+    assert entry[3][-1] == "(redacted)"
+
+
 def test_slow_reads_are_logged_at_any_position_in_a_pipeline() -> None:
     world = slow_world(10_000)
     client = world.client()
@@ -105,7 +120,7 @@ def test_spikes_are_noticed_by_kind_of_command_once_a_threshold_is_set() -> None
     assert client("LATENCY", "HISTORY", "fast-command") == [[now - 1, 20], [now, 30]]
     assert client("LATENCY", "GRAPH", "fast-command").startswith("fast-command - high 30 ms, low 20 ms")
     assert "fast-command: 2 spikes, 25 ms on average, 30 ms at worst." in client("LATENCY", "DOCTOR")
-    assert client("LATENCY", "RESET", "fast-command", "none") == 1
+    assert client("LATENCY", "RESET", "fast-command", "none", "fast-command") == 1
 
 
 def test_distributions_by_command_and_by_container() -> None:

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from shoal.node.commands.origins import ONLY_VALKEY
+from shoal.node.commands.options import SCAN_ARGS
+from shoal.node.commands.origins import ONLY_VALKEY, opt_in
 from shoal.node.commands.registry import command
 from shoal.node.commands.spec import (
     Arg,
@@ -51,6 +52,27 @@ command(
     acl={"keyspace", "dangerous"},
     runs_on=RunsOn.CLUSTER_PORT,
 )(handler("slot_keys", "trimslots"))
+
+command(
+    "CLUSTERSCAN",
+    arity=-2,
+    flags=Flag.READONLY,
+    group="cluster",
+    since="9.1.0",
+    origin=opt_in("9.1.0"),
+    complexity="O(N) for N keys returned, plus the empty slots that are skipped.",
+    summary="Returns the next cursor and a batch of the cluster's keys. The cursor leads to the next node.",
+    keys=one_key(KeyUse.NOT_KEY),
+    arguments=(
+        *SCAN_ARGS,
+        Arg("type", token="TYPE", optional=True),
+        Arg("slot", "integer", token="SLOT", optional=True),
+    ),
+    acl={"keyspace"},
+    tips=("nondeterministic_output", "request_policy:special", "response_policy:special"),
+    permission_of="scan",
+    runs_on=RunsOn.CLUSTER_PORT,
+)(handler("cluster_scan", "clusterscan"))
 
 command(
     "PLAIN-KEYS",

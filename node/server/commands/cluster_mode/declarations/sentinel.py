@@ -31,6 +31,7 @@ help_command("SENTINEL", since="6.2.0")
 def _subcommand(
     name: str, summary: str, *, argument: str = "master-name", flags: Flag = _QUERY, since: str = "2.8.4"
 ) -> Callable[[Handler], Handler]:
+    """Declare a subcommand with one `argument`, or with none if that is empty."""
     return command(
         f"SENTINEL|{name}",
         arity=3 if argument else 2,

@@ -1,0 +1,70 @@
+"""A replica that cannot save its win stays a replica, and drops its votes.
+
+How it arises: the disk fails between the request for votes and the win. The node then describes itself as
+nodes.conf does, as a replica (see state/unsaved.py).
+Why it matters: its peers conclude that it has not won, so the old primary may serve again. If the win took
+effect when the disk is repaired, it would discard the writes that are on their way to this node.
+The rule: the win is undone before any node or client has seen it. The attempt then expires like one that got
+no votes. Durable mode only postpones the win, because the old primary could confirm no write.
+
+Source: Redis exits if it cannot save nodes.conf, and so forgets the win too.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from shoal.cluster.effects import Level
+from shoal.cluster.failover.context import FailoverContext, ReplicaState
+from shoal.cluster.state.history import Kind
+
+
+def prepare(context: FailoverContext) -> None:
+    """Note what the promotion is about to change."""
+    view = context.view
+    context.before_win = ReplicaState(
+        primary=context.myself.shard_primary,
+        election=context.election,
+        missed_import=replace(context.missed_import),
+        primary_link_up=context.primary_link_up,
+        primary_last_seen_ms=context.primary_last_seen_ms,
+        awaits_copy=view.awaits_copy,
+        has_unconfirmed_primary=view.has_unconfirmed_primary,
+        may_have_diverged=view.may_have_diverged,
+        resumed_offset=view.resumed_offset,
+    )
+
+
+def undo(context: FailoverContext) -> None:
+    """Return the slots to our primary. The server has never stopped replicating from it.
+
+    We keep the config epoch, as a demoted primary does. A replica announces only its primary's.
+    """
+    view = context.view
+    me = context.myself
+    before = context.before_win
+    if before is None or not me.is_primary or before.primary.id not in view.nodes:
+        return
+    view.assign(me.slot_bits, before.primary)
+    view.make_replica(me, before.primary)
+    context.promotion = None
+    context.election = before.election
+    for voters in context.election.votes.values():
+        voters.clear()
+    _restore_copy_status(context, before)
+    context.log(Level.WARNING, "Staying a replica, because the won election cannot be saved.")
+    context.record_own(Kind.NO_ELECTION, "cannot take over: its win could not be saved")
+    context.changed()
+    context.persist(fsync=True)
+
+
+def _restore_copy_status(context: FailoverContext, before: ReplicaState) -> None:
+    """Restore the evidence by which the next election judges our data."""
+    view = context.view
+    context.missed_import = before.missed_import
+    context.primary_link_up = before.primary_link_up
+    context.primary_last_seen_ms = before.primary_last_seen_ms
+    view.awaits_copy = before.awaits_copy
+    view.has_unconfirmed_primary = before.has_unconfirmed_primary
+    view.may_have_diverged = before.may_have_diverged
+    view.resumed_offset = before.resumed_offset

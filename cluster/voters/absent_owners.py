@@ -1,0 +1,123 @@
+"""A new voter learns of the elections whose winners are down or stalled.
+
+How it arises: a shard fails over while a node is down, or before it joins. Then the winner stops too. Only a
+node itself announces its claim, so this node does not know of the new owner.
+Why it matters: as a voter, it would confirm the replaced primary, whose writes the winner's return discards.
+The rule: two kinds of messages precede each vote and each change of the voter list, on the same link.
+- The *claims* of the primaries that are down, or whose predecessors have not followed them yet.
+- The *records* of the replicas that may have won, or may still win (see failover/open_elections.py).
+An election and a change of the list both need a majority, of which at least one node has voted in the
+failover. Each message introduces the nodes that it names, because the receiver may never have met them.
+A node that is given its first slots gets no claims, so the tool refuses a reshard while a primary is down.
+It does have the records, which also precede each reply to the ping of a node without a vote.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+
+from shoal.cluster.bus.messages import Module, Update
+from shoal.cluster.slot_sets import bits_to_bitmap
+from shoal.cluster.state.context import Context
+from shoal.cluster.state.health import MODULE_ID, MessageKind
+from shoal.cluster.state.node import Claim, Link, Node
+
+
+def send_before_vote(context: Context, candidate: Node, link: Link | None) -> None:
+    """Send the claims to a candidate, and the records if only its win will make it a voter.
+
+    The open elections of its own shard are left out, because our vote has already decided between those.
+    """
+    send_claims(context, candidate, link)
+    if not context.view.votes(candidate):
+        undecided = [node for node in _undecided(context) if node.primary is not candidate.primary]
+        for record in _records(context, undecided):
+            context.send(link, record, even_if_feigning=True)
+
+
+def send_before_list(context: Context, receiver: Node) -> None:
+    """Send the claims ahead of a list of IDs, and the records if that list is part of a change.
+
+    Outside a change, a voter gets no records, because one that only a minority has must not keep the shard
+    down. Once it has reported our list, it knows us and drops none of our packets. It then gets the claims
+    only once more on each link, and whenever they change.
+    """
+    link = receiver.link
+    assert link is not None, "a status is due only on an open link"
+    voters = context.view.voters
+    theirs = receiver.voter_status
+    is_change = voters.is_joint or (theirs is not None and theirs.voters != voters)
+    if is_change or theirs is None:
+        send_claims(context, receiver, link)
+    elif (claims := _claims(context, receiver)) != link.sent_claims:
+        link.sent_claims = claims
+        send_claims(context, receiver, link)
+    if is_change:
+        for record in _records(context, _undecided(context)):
+            context.send(link, record)
+
+
+def send_before_pong(context: Context, receiver: Node | None, link: Link) -> None:
+    """Send the records to a node without a vote."""
+    if context.may_have_records and receiver is not None and not context.view.votes(receiver):
+        for record in _records(context):
+            context.send(link, record)
+
+
+def send_claims(context: Context, receiver: Node, link: Link | None) -> None:
+    """Send an UPDATE for each claim that the receiver may have missed."""
+    for owner, config_epoch, slots in _claims(context, receiver):
+        claim = Update(context.header(), config_epoch, owner, bits_to_bitmap(slots))
+        context.send(link, claim, even_if_feigning=True)  # such a node still votes
+
+
+def _claims(context: Context, receiver: Node) -> tuple[Claim, ...]:
+    """Return the claims of the primaries that are down, or whose shard has a node that does not follow them.
+
+    That node may return with an outdated claim, and a live link does not show that the owner runs: it may
+    stall until we have stopped. The receiver's own shard is left out. A node of that shard shows its outdated
+    claim in each ping, and gets an UPDATE for that.
+    """
+    view = context.view
+    divided_shards = {node.shard_id for node in view.others() if not node.shard_primary.owns_slots}
+    claims = []
+    for owner in view.others():
+        is_absent = owner.is_failing or not view.has_live_link(owner)
+        is_needed = is_absent or owner.shard_id in divided_shards
+        is_own = owner is receiver.shard_primary or owner.is_in_shard_of(receiver)
+        if is_needed and not is_own and (slots := owner.slot_bits & ~view.unclaimed_bits):
+            claims.append(Claim(owner.id, owner.config_epoch, slots))
+    return tuple(claims)
+
+
+def _records(context: Context, undecided: Collection[Node] = ()) -> list[Module]:
+    """Build a message for each replica that may have won or is `undecided`, with its ID and its primary's."""
+    others = context.view.others()
+    context.may_have_records = any(node.may_have_won for node in others)
+    return [
+        Module(context.header(), MODULE_ID, MessageKind.MAY_HAVE_WON, f"{node.id} {node.primary.id}".encode())
+        for node in others
+        if (node.may_have_won or node in undecided) and node.primary is not None
+    ]
+
+
+def _undecided(context: Context) -> list[Node]:
+    """Return the candidates of which we would save a record if we stopped now."""
+    return [] if context.is_durable else candidates(context, context.now_ms)
+
+
+def candidates(context: Context, now_ms: int) -> list[Node]:
+    """Return the replicas that may still win with the votes that they have requested.
+
+    One that has exited would have announced a win before its links closed.
+    """
+    view = context.view
+    expired_ms = max(now_ms - context.settings.vote_wait_ms, 0)
+    recent = [node for node in view.others() if node.requested_votes_ms > expired_ms]
+    running = [node for node in recent if node.is_replica and view.has_live_link(node)]
+    return [node for node in running if not _is_partitioned(context, node, now_ms)]
+
+
+def _is_partitioned(context: Context, candidate: Node, now_ms: int) -> bool:
+    """Whether it has timed out. A flag alone may be from before its restart, since only a PONG clears it."""
+    return candidate.is_failing and now_ms - candidate.data_received_ms >= context.settings.node_timeout_ms
