@@ -38,7 +38,7 @@ class Name(NamedTuple):
     name: bytes
     group: bytes = b""
     database: int = 0
-    """That of the target."""
+    """The number of the database on the target."""
 
     def __str__(self) -> str:
         where = f" in database {self.database}" if self.database else ""

@@ -15,7 +15,7 @@ from shoal.cli.local.target import target_folder, target_seeds
 from shoal.cli.network.addresses import DEFAULT_PORT, LOCAL_HOST, Address, obvious_address
 from shoal.cli.network.client import Client, Credentials, connected
 from shoal.cli.topology.client_ports import client_port_address
-from shoal.cli.topology.views import parse_cluster_nodes
+from shoal.cli.topology.views import is_outside_any_cluster, parse_cluster_nodes
 
 
 async def choose_seed(given: Sequence[Address], credentials: Credentials) -> Address:
@@ -48,12 +48,10 @@ async def _first_member(candidates: Sequence[Address], credentials: Credentials)
 
 
 async def _is_outside_any_cluster(link: Client) -> bool:
-    """Whether a node has neither slots nor peers, as after its removal or the loss of its disk."""
     (reply,) = await link.call_many([("CLUSTER", "NODES")])
     if not isinstance(reply, bytes):
         return False  # it may be a standalone server, or the user may lack the permission
-    view = [entry for entry in parse_cluster_nodes(text_of(reply)) if "handshake" not in entry.flags]
-    return len(view) == 1 and not view[0].ranges
+    return is_outside_any_cluster(parse_cluster_nodes(text_of(reply)))
 
 
 def seeds_for_subject(subject: str) -> Sequence[Address]:

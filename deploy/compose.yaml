@@ -32,7 +32,7 @@ x-node: &node
     shoal-with-config --bind '*' --protected-mode no --cluster-enabled yes --cluster-node-timeout 5000
     --appendonly yes --repl-diskless-sync-delay 0 --metrics-port 9121 --cluster-resolve-hostnames yes
     --cluster-external-port 6390 --cluster-announce-client-ipv4 ${SHOAL_HOST:-127.0.0.1}
-    --cluster-preferred-endpoint-type ${SHOAL_ENDPOINT:-hostname}
+    --cluster-preferred-endpoint-type ${SHOAL_ENDPOINT:-hostname} --cluster-hide-partial-slot-map yes
     --requirepass '${SHOAL_PASSWORD:-''}' --masterauth '${SHOAL_PASSWORD:-''}'
     --emulate '${SHOAL_EMULATE:-''}'
   read_only: true

@@ -44,6 +44,7 @@ from typing import IO
 
 from shoal.node import implementation
 from tests import checkout, selection
+from tests.huge_pages import HUGE_PAGES
 
 ROOT = Path(__file__).resolve().parent.parent
 LINT_IMPORTS = "from importlinter.cli import lint_imports_command; lint_imports_command()"
@@ -61,6 +62,7 @@ WAITING = tuple(
 WAITING_WORKERS = min((os.cpu_count() or 1) + 1, 5)
 """Nodes and their clients use CPU time for as long as they run. So tests that delay each other cost more."""
 ARCHITECTURE = "tests/architecture"
+SCENARIOS = "tests/sim"
 SAME_IN_PURE_PYTHON = (
     "tests/differential/test_bad_input.py",
     "tests/differential/test_command_keys.py",
@@ -165,15 +167,16 @@ def quick_stages(pytest: Sequence[str]) -> Stages:
 def remaining_stages(pytest: Sequence[str]) -> Stages:
     """What the long run adds.
 
-    `architecture`, `processes` and `slow` have each test that is not quick, once. `architecture` also has
-    the quick tests of its folder, so that CI can check all rules before it starts anything long.
+    `architecture`, `processes`, `scenarios` and `slow` have each test that is not quick, once. `architecture`
+    also has the quick tests of its folder, so that CI can check all rules before it starts anything long.
     """
     rest = (*pytest, *BY_FILE, "--durations=10", "-m", selection.REST)
-    in_other_stages = [f"--ignore={path}" for path in (ARCHITECTURE, *WAITING)]
+    in_other_stages = [f"--ignore={path}" for path in (ARCHITECTURE, SCENARIOS, *WAITING)]
     stages = {
         "architecture": Stage((*pytest, *BY_FILE, "--durations=10", "-n", "2", ARCHITECTURE)),
         "processes": Stage((*rest, "-n", str(WAITING_WORKERS), *WAITING)),
         "slow": Stage((*rest, "-n", "2", *in_other_stages), lane=Lane.BACKGROUND),
+        "scenarios": Stage((*rest, "-n", "2", SCENARIOS), HUGE_PAGES, Lane.BACKGROUND),
         "new-seeds": _simulator(first_new_seed(ROOT), NEW_SEEDS),
         "more-seeds": _simulator(SEEDS, MORE_SEEDS),
         "plain-seeds": Stage(

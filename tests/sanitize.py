@@ -9,6 +9,7 @@ The first finding aborts the process, which prints the C stack and the Python st
 
 from __future__ import annotations
 
+import compileall
 import os
 import subprocess
 import sys
@@ -80,6 +81,8 @@ def build() -> None:
     flags = {"CFLAGS": f"{SANITIZERS} -fno-sanitize-recover=all -fno-omit-frame-pointer -O0 -g1"}
     command = [sys.executable, "setup.py", "-q", "build", f"--build-base={BUILD}", f"--build-lib={PACKAGES}"]
     subprocess.run(command, cwd=ROOT, env=os.environ | COMPILED | flags, check=True)
+    for package in ("cluster", "node"):  # under the sanitizers, this would take three times as long
+        compileall.compile_dir(PACKAGES / "shoal" / package, quiet=1)
 
 
 def without_sanitizers() -> dict[str, str]:

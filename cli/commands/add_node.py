@@ -275,7 +275,8 @@ async def _wait_until_joined(
             if has_met and has_role and not any("handshake" in entry.flags for entry in seen):
                 return
             await trio.sleep(POLL_SECONDS)
-    refuse_if_running(cluster.view, [new.id])
+    # The tool dials only the seed's peers. A banned node is known to some of the others for a moment.
+    refuse_if_running(cluster.view, {new.id} & known_ids(cluster.view.nodes[0]))
     failure = f"{new.address} did not join within {JOIN_TIMEOUT:g} seconds"
     if any(entry.is_addressable and not entry.is_myself for entry in (await read_node(link)).view):
         raise CliError(f"{failure}, although it reaches the cluster", _NOT_ACCEPTED_ADVICE)

@@ -21,7 +21,7 @@ from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Client, Credentials, connected
 from shoal.cli.tasks import for_each
 from shoal.cli.topology import planned
-from shoal.cli.topology.conditions import reported_conditions
+from shoal.cli.topology.conditions import possible_winners, reported_conditions
 from shoal.cli.topology.databases import moving_databases
 from shoal.cli.topology.discovery import Cluster, expect_ok, open_cluster, read_node
 from shoal.cli.topology.former_members import AlreadyReset, find_former_member
@@ -230,12 +230,18 @@ def _check_can_forget(cluster: Cluster, lost: Unreachable) -> None:
 async def _check_owes_nothing(cluster: Cluster, node: LiveNode | Unreachable) -> None:
     """Raise CliError if a node without slots may have data that no other running node has.
 
-    An unreachable replica may go. It keeps its files, and its primary may be waiting for that decision.
+    An unreachable replica may go, unless it may be a primary by now. It keeps its files, and its primary
+    may be waiting for that decision.
     """
     if _has_open_slots(cluster.view, node.entry.id):
         raise CliError(
             f"Node {node.address} takes part in an unfinished reshard, and may have some of its keys. "
             f"Make sure that it runs, run `shoal fix`, and try again. {_FORCE_ADVICE}"
+        )
+    if isinstance(node, Unreachable) and node.entry.id in possible_winners(await read_states(cluster)):
+        raise CliError(
+            f"Node {node.address} may have won an election, and then has the newest copy of its shard. "
+            f"Start it, and try again. {_FORCE_ADVICE}"
         )
     if isinstance(node, Unreachable) or node.entry.is_primary:
         return

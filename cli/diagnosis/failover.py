@@ -11,7 +11,7 @@ from shoal.cli.observe.cluster_poll import ClusterPoll, Member
 from shoal.cli.observe.node_report import NodeReport
 from shoal.cli.observe.wording import duration, listing, slot_names
 from shoal.cli.topology import older_servers
-from shoal.cli.topology.conditions import has_structured_conditions
+from shoal.cli.topology.conditions import has_structured_conditions, possible_winners
 from shoal.cli.topology.remedies import (
     shell_command,
 )
@@ -189,6 +189,29 @@ def _age_of_data(report: NodeReport, *, has_own_reason: bool) -> str:
         return "" if has_own_reason else "It has not been in sync with this primary since it started"
     allowed = f", and cluster-replica-validity-factor allows {duration(limit)}" if limit else ""
     return f"It has been disconnected for {duration(seconds)}{allowed}"
+
+
+def open_elections(poll: ClusterPoll) -> Iterator[Finding]:
+    """Report a shard that waits for a missing replica, because that may have become its primary."""
+    for node_id in sorted(possible_winners(poll.states) & poll.members.keys()):
+        candidate = poll.members[node_id]
+        primary = poll.members.get(candidate.shard, candidate)
+        if candidate.report is not None or (primary.report is not None and primary.report.is_ok):
+            continue
+        yield Finding(
+            "open-election",
+            f"The shard of {primary} waits for {candidate}, which may have won an election.",
+            ["It had requested votes, and did not answer when the voters stopped"],
+            f"Start {candidate}, which may have the newest copy.",
+            [candidate.id, primary.id],
+            can_stop_cluster=True,
+            last_resort=LastResort(
+                "Only if it is gone for good, remove it. This loses any writes that it took as the primary",
+                shell_command("del-node", poll.topology.seed, candidate.id, "--force"),
+                gives_up=[candidate.id],
+            ),
+            awaited=frozenset({candidate.id}),
+        )
 
 
 def not_serving(poll: ClusterPoll) -> Iterator[Finding]:

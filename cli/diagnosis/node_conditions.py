@@ -16,7 +16,9 @@ from shoal.cli.topology.conditions import Condition
 from shoal.cli.topology.remedies import node_command, shell_command
 from shoal.cluster.state.history import Kind
 
-_LEFT_TO_RULES = frozenset({"cluster-down", "crash-loop", "replica-empty", "replica-too-old", "stray-keys"})
+_LEFT_TO_RULES = frozenset(
+    {"cluster-down", "crash-loop", "open-election", "replica-empty", "replica-too-old", "stray-keys"}
+)
 _DISK = {"disk-full", "disk-error"}
 _DURABLE = {"durable-waiting", "durable-no-replicas"}
 _LINK = {"node-down", "wrong-password", "replica-link-down"}

@@ -27,6 +27,7 @@ _SYMPTOMS = {
     "durable-no-replicas": _DEGRADED,
     "crash-loop": _DEGRADED | {"no-replica", "not-serving", "no-contact", "stalled-replica"},
     "empty-primary": _DEGRADED | _NO_LEADER,
+    "open-election": _DEGRADED | _NO_LEADER,
     "majority-lost": _DEGRADED | _NO_LEADER | _NO_QUORUM | {"durable-no-replicas", "too-few-voters"},
 }
 """For each cause of an outage, the causes that it explains in the same shards."""

@@ -42,6 +42,7 @@ _RULES = (
     failover.lost_majority,
     reachability.refused_replicas,
     durability.durable_shards,
+    failover.open_elections,
     failover.stalled_failovers,
     slots.uncovered_slots,
     reachability.unreadable_nodes,

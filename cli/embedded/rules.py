@@ -22,7 +22,7 @@ class Delivery(StrEnum):
     POP = "pop"
     """The command has handed out a message, and the server keeps no copy."""
     CLAIM = "claim"
-    """It has handed one out, and the server keeps it as pending, or in another key."""
+    """The command has handed out a message, and the server keeps it as pending or in another key."""
     ACKNOWLEDGMENT = "acknowledgment"
 
 
@@ -55,28 +55,18 @@ class ReceivedCommand(NamedTuple):
     fault: str = ""
     """The path of the rule that has hit it."""
     refusal: Sequence[str] = ()
-    """Only in a rule of the kind "refusals": the emulated server, what it lacks, and who has that."""
+    """For the kind "refusals": the emulated server, what it lacks, who has that, the client."""
 
     @property
     def name(self) -> str:
         return self.words[0]
 
 
-class Rule:
-    """A fault or recording that nodes apply to commands.
+class Recording:
+    """Reads the commands that nodes append to a rule's file. Other processes than its owner may do so too."""
 
-    Nodes append to its file: a line for each command if `kind` is "record", or else a byte for each match.
-    A further line may amend a client's latest command, once that has finished.
-    """
-
-    def __init__(self, directory: Path | None, kind: str, **options: object) -> None:
-        descriptor, self.path = mkstemp(prefix="shoal-rule-", dir=directory)
-        self._file = FileIO(descriptor)  # it stays readable if the group stops
-        self.message = {"path": self.path, "kind": kind, **options}
-
-    @property
-    def matches(self) -> int:
-        return fstat(self._file.fileno()).st_size
+    def __init__(self, file: FileIO) -> None:
+        self._file = file
 
     def read(self) -> list[ReceivedCommand]:
         """The commands since the last call."""
@@ -96,6 +86,26 @@ class Rule:
 
     def close(self) -> None:
         self._file.close()
+
+
+class Rule(Recording):
+    """A fault or recording that nodes apply to commands.
+
+    Nodes append to its file: a line for each command if `kind` is "record", or else a byte for each match.
+    A further line may amend a client's latest command, once that has finished.
+    """
+
+    def __init__(self, directory: Path | None, kind: str, **options: object) -> None:
+        descriptor, self.path = mkstemp(prefix="shoal-rule-", dir=directory)
+        super().__init__(FileIO(descriptor))  # it stays readable if the group stops
+        self.message = {"path": self.path, "kind": kind, **options}
+
+    @property
+    def matches(self) -> int:
+        return fstat(self._file.fileno()).st_size
+
+    def close(self) -> None:
+        super().close()
         with suppress(FileNotFoundError):
             unlink(self.path)
 

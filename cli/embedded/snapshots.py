@@ -13,7 +13,6 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import NamedTuple
 
-from shoal.cli.backup_files import find_snapshots
 from shoal.cli.embedded.clock import Clock
 from shoal.cli.embedded.directives import Config, render
 from shoal.cli.embedded.errors import Error, public_errors
@@ -41,6 +40,8 @@ class SnapshotContents(NamedTuple):
 
 def read_snapshot(source: Path, directives: Mapping[str, str]) -> SnapshotContents:
     """Read a file, or a folder of `shoal backup`, through a temporary node. Raises Error."""
+    from shoal.cli.backup_files import find_snapshots  # slow to import, because it loads all data types
+
     with public_errors(), ExitStack() as cleanup:
         files = find_snapshots(source)
         node_dir = Path(cleanup.enter_context(TemporaryDirectory(prefix="shoal-")), "node")

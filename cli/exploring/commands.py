@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable
+from collections.abc import Container, Iterable
 from hashlib import sha1
 
 from shoal.cli.embedded.rules import ReceivedCommand
@@ -57,6 +57,21 @@ def patterns_of(keys: Iterable[str]) -> tuple[str, ...]:
 def key_prefixes(command: ReceivedCommand) -> tuple[str, ...]:
     """Return the patterns of the first parts of its keys. The rest is often data, such as a user's name."""
     return patterns_of(_END_OF_PREFIX.split(key, maxsplit=1)[0] for key in all_keys(command))
+
+
+def all_words(command: ReceivedCommand) -> set[str]:
+    """Return a command's words. For EXEC, they include those of its transaction."""
+    return {word for each in (command, *command.queued) for word in each.words}
+
+
+def fixed_words(command: ReceivedCommand, common: Container[str]) -> set[str]:
+    """Return the words that a command should have in every run.
+
+    Those are its name, its script, and the arguments that are among `common` and have no number or ID.
+    """
+    words = set(command.words[: 2 if command.name in SCRIPTS else 1])
+    short = (word for word in all_words(command) if len(word) <= _MAX_WORD_LENGTH)
+    return words.union(word for word in short if word in common and pattern_of(word) == word)
 
 
 def _script_of(command: ReceivedCommand) -> str:

@@ -13,6 +13,7 @@ from shoal.cli.exploring.runs import Cause, Failure, Injection, Run, Step
 
 FLUSHES = ("FLUSHALL", "FLUSHDB")
 _DELETES = ("DEL", "UNLINK")
+_FIND_PENDING = ("XAUTOCLAIM", "XCLAIM", "XPENDING")
 
 
 @dataclass(frozen=True)
@@ -43,7 +44,9 @@ class Trial:
     def with_other_fault(self, kind: str) -> Trial | None:
         """Make a control run with another kind of fault at the same command. None if that is not reached."""
         run = self.rerun(self.injection._replace(options={**self.injection.options, "kind": kind}))
-        return None if run.hit is None else replace(self, run=run, hit=run.hit)
+        if run.hit is None or not run.hit.is_like(self.hit):
+            return None
+        return replace(self, run=run, hit=run.hit)
 
 
 def was_retried(trial: Trial) -> bool:
@@ -114,6 +117,18 @@ def has_pending_message(trial: Trial) -> bool:
     pending = with_fault[Delivery.CLAIM] - with_fault[Delivery.ACKNOWLEDGMENT]
     usually_pending = clean[Delivery.CLAIM] - clean[Delivery.ACKNOWLEDGMENT]
     return with_fault[Delivery.CLAIM] > 0 and pending > min(usually_pending, 0)
+
+
+def ignores_pending_entries(run: Run) -> bool:
+    """Whether a run reads new entries of a consumer group, but never asks for the pending ones."""
+    commands = run.observation.commands  # with those of scripts
+    reads = [each for each in commands if each.name == "XREADGROUP"]
+    has_asked = any(each.name in _FIND_PENDING for each in commands)
+    return bool(reads) and not has_asked and all(_reads_only_new(each) for each in reads)
+
+
+def _reads_only_new(read: ReceivedCommand) -> bool:
+    return ">" in read.words and "CLAIM" not in map(str.upper, read.words)
 
 
 def lost_ttls(trial: Trial, run: Run) -> list[str]:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections import Counter, defaultdict
 from collections.abc import Hashable, Sequence
-from itertools import zip_longest
 from typing import NamedTuple, Protocol
 
 from shoal.cli.embedded.clock import real_seconds
@@ -15,6 +14,7 @@ from shoal.cli.exploring.history import History, situation_of
 from shoal.cli.exploring.identities import Identity
 from shoal.cli.exploring.kinds import Judgment, Kind
 from shoal.cli.exploring.runs import LOST_REPLY, Cause, Injection, Run, Step
+from shoal.cli.exploring.targeting import Targeting, has_missed
 
 DEFAULT_LIMIT = 20
 """How many faults of each kind a test gets."""
@@ -48,6 +48,7 @@ class Target(NamedTuple):
     step: Step
     loop: Hashable
     """Equal for the commands that the same code sends in the same situation, and that look alike."""
+    is_last_of_loop: bool = False
 
 
 class Exploration:
@@ -57,6 +58,7 @@ class Exploration:
         self._clean = clean
         self._history = history
         self._fixed_prefixes = _prefixes_in(clean) & _prefixes_in(other)
+        self._targeting = Targeting(clean, other)
         self._is_repeatable = True
         self._loop_verdicts: defaultdict[Hashable, list[Verdict]] = defaultdict(list)
         self._unconfirmed: Outcome | None = None
@@ -74,15 +76,13 @@ class Exploration:
         for kind in kinds:
             ranked = self._plan(kind)
             chosen = sorted(ranked[: limit or DEFAULT_LIMIT], key=lambda target: target.number)
-            last_of_loop = {target.loop: target for target in chosen}
             for position, target in enumerate(chosen, 1):
-                is_last = target is last_of_loop[target.loop]
-                if not self._skip_if_needless(target, prunes=limit is None, is_last_of_loop=is_last):
+                if not self._skip_if_needless(target, prunes=limit is None):
                     self._show_progress(f"{kind.name} {position} of {len(chosen)}")
                     self._try(target)
             untried = ranked[len(chosen) :]
             if limit is None:
-                untried = [each for each in untried if not self._skip_if_settled(kind, each.step)]
+                untried = [each for each in untried if not self._skip_if_predictable(each)]
             if untried:
                 self._note_over_limit(kind, len(untried), len(ranked))
 
@@ -111,17 +111,16 @@ class Exploration:
         self.result.outcomes.append(Outcome(Verdict.INCOMPLETE, report=text))
 
     def check_clean(self, run: Run) -> bool:
-        """Note if another run without a fault fails, or has other writes. Returns whether it has passed."""
+        """Note if another run without a fault fails, or has other writes. Returns whether it has passed.
+
+        Their order and number do not count, because those change with the timing of any worker.
+        """
         if run.failure is not None:
             self._is_repeatable = False
             self._note_unstable(f"A run without a fault fails: {run.failure.summary}")
             return False
-        pairs = zip_longest(self._clean.exposed_to(LOST_REPLY), run.exposed_to(LOST_REPLY))
-        for number, pair in enumerate(pairs, 1):
-            if len({step and fingerprint(step.command) for step in pair}) > 1:
-                one, other = (show(step.command) if step else "missing" for step in pair)
-                self._note_unstable(f"Write {number} is {one} in one run, and {other} in another.")
-                break
+        if step := _extra_write(self._clean, run) or _extra_write(run, self._clean):
+            self._note_unstable(f"{show(step.command)} was sent in one run, but not in another.")
         return True
 
     # --- planning ----------------------------------------------------------------------------------
@@ -130,13 +129,14 @@ class Exploration:
         """List the targets, with the most varied ones first.
 
         Each fingerprint has its turn before any has a second. So does each command name, so that many SETs
-        cannot push an INCR past the limit.
+        cannot push an INCR past the limit. Nor can empty polls push out the one that gets a message.
         """
-        ranked = []
+        turns: list[tuple[int, int, Target]] = []
         similar: Counter[object] = Counter()
         names: Counter[object] = Counter()
         for number, step in self._candidates(kind):
-            group = (step.signature, step.site and step.site.callers, fingerprint(step.command))
+            callers = step.site and step.site.callers
+            group = (step.signature, callers, fingerprint(step.command), step.command.delivery)
             turn = similar[group]
             if turn == kind.max_similar:
                 self.result.skip(Skipped.SIMILAR)
@@ -145,10 +145,10 @@ class Exploration:
             self._history.note_choice(kind, self._clean, step, is_target=is_target)
             if is_target:
                 target = Target(kind, number, step, (group, situation_of(kind, self._clean, step)))
-                ranked.append(((turn, names[turn, step.command.name], number), target))
+                turns.append((turn, names[turn, step.command.name], target))
                 similar[group] += 1
                 names[turn, step.command.name] += 1
-        return [target for _, target in sorted(ranked, key=lambda pair: pair[0])]
+        return _ranked(turns)
 
     def _note_over_limit(self, kind: Kind, untried: int, total: int) -> None:
         self.result.skip(Skipped.OVER_LIMIT, untried)
@@ -199,19 +199,25 @@ class Exploration:
             self.result.settled.append(verdict)
         return True
 
-    def _skip_if_needless(self, target: Target, *, prunes: bool, is_last_of_loop: bool) -> bool:
+    def _skip_if_predictable(self, target: Target) -> bool:
+        """Count a fault as skipped if it is settled, or inside a loop whose verdicts have all been equal."""
+        if self._skip_if_settled(target.kind, target.step):
+            return True
+        verdicts = self._loop_verdicts[target.loop]
+        is_monotonous = len(verdicts) >= _MAX_EQUAL_VERDICTS and len(set(verdicts)) == 1
+        if target.step.site and is_monotonous and not target.is_last_of_loop:
+            self.result.skip(Skipped.SIMILAR)
+            return True
+        return False
+
+    def _skip_if_needless(self, target: Target, *, prunes: bool) -> bool:
         """Count a planned fault as skipped if there is any reason. Return whether there is."""
         if not self._is_repeatable:
             self.result.skip(Skipped.UNSTABLE)
             return True
         if self._skip_if_known(self._identity(target.kind, target.step)):
             return True
-        if prunes and self._skip_if_settled(target.kind, target.step):
-            return True
-        verdicts = self._loop_verdicts[target.loop]
-        is_monotonous = len(verdicts) >= _MAX_EQUAL_VERDICTS and len(set(verdicts)) == 1
-        if prunes and target.step.site and is_monotonous and not is_last_of_loop:
-            self.result.skip(Skipped.SIMILAR)
+        if prunes and self._skip_if_predictable(target):
             return True
         if self._history.is_over_budget:
             self.result.skip(Skipped.OVER_BUDGET)
@@ -244,7 +250,7 @@ class Exploration:
             self._unconfirmed = outcome
             second = self._inject(target) if self.check_clean(self._subject.run(None)) else None
             self._unconfirmed = None
-            if second is not None and _judge(kind, second).verdict is judgment.verdict:
+            if second and second.hit.is_like(trial.hit) and _judge(kind, second).verdict is judgment.verdict:
                 self._history.note_finding(identity)
             else:
                 outcome.verdict = Verdict.UNSTABLE
@@ -252,19 +258,31 @@ class Exploration:
         self.result.outcomes.append(outcome)
 
     def _inject(self, target: Target) -> Trial | None:
-        """Make one run. If the commands come in another order, the fault counts for the one that it hits."""
+        """Make a run with one fault. If that hits another command after all, it counts for that one."""
         kind = target.kind
-        injection = kind.at(target.number)
-        run = self._subject.run(injection)
+        run = self._subject.run(self._targeting.injection(kind, self._clean, target.step))
+        if not self._targeting.is_order_variable and has_missed(kind, target.step, run):
+            self._targeting.is_order_variable = True
+            run = self._subject.run(self._targeting.injection(kind, self._clean, target.step))
         hit = run.hit
         if hit is None:
-            self.check_clean(run)
+            if self.check_clean(run) and self._is_in_shorter_loop(target, run):
+                self.result.skip(Skipped.SIMILAR)
+                return None
         else:
+            injection = self._targeting.injection(kind, run, hit, is_for_any_kind=True)
             for step in (target.step, *self._clean.exposed_to(kind.name)):
-                if _is_same_command(step, hit) and kind.is_target(self._clean, step):
+                if hit.is_like(step) and kind.is_target(self._clean, step):
                     return Trial(injection, self._clean, step, run, hit, self._subject.run)
         self._note_unstable(f"{show(target.step.command)} was missing in the run with the fault {kind.name}.")
         return None
+
+    def _is_in_shorter_loop(self, target: Target, run: Run) -> bool:
+        """Whether a run has missed the target only because its loop, which was tried, ended sooner.
+
+        The number of a worker's polls and heartbeats changes in each run.
+        """
+        return bool(self._loop_verdicts[target.loop]) and any(each.is_like(target.step) for each in run.steps)
 
     def _note_unstable(self, text: str) -> None:
         if not any(each.verdict == Verdict.UNSTABLE for each in self.result.outcomes):
@@ -302,16 +320,26 @@ class Exploration:
         )
 
 
+def _ranked(turns: Sequence[tuple[int, int, Target]]) -> list[Target]:
+    """Sort targets by their turn in their group and in their name. A loop's last follows its first few."""
+    last_numbers = {target.loop: target.number for _, _, target in turns}
+    ranks = {}
+    for turn, name_turn, target in turns:
+        is_last = target.number == last_numbers[target.loop]
+        rank = min(turn, _MAX_EQUAL_VERDICTS) if is_last else turn
+        ranks[rank, name_turn, target.number] = target._replace(is_last_of_loop=is_last)
+    return [ranks[rank] for rank in sorted(ranks)]
+
+
 def _prefixes_in(run: Run) -> set[str]:
     return {prefix for step in run.steps for prefix in key_prefixes(step.command)}
 
 
+def _extra_write(run: Run, other: Run) -> Step | None:
+    """Find a write that looks like none of the other run."""
+    known = {fingerprint(step.command) for step in other.exposed_to(LOST_REPLY)}
+    return next((step for step in run.exposed_to(LOST_REPLY) if fingerprint(step.command) not in known), None)
+
+
 def _judge(kind: Kind, trial: Trial) -> Judgment:
     return Judgment(Verdict.INCONCLUSIVE) if trial.cause is Cause.SKIP else kind.judge(trial)
-
-
-def _is_same_command(planned: Step, hit: Step) -> bool:
-    """Compare steps of two runs. Keys are no help, because they may be random in any way."""
-    if hit.site is None:
-        return planned.signature[0] == hit.signature[0]
-    return planned.signature == hit.signature and (planned.site and planned.site.callers) == hit.site.callers

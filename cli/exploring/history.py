@@ -1,8 +1,8 @@
 """What exploring has learnt from the earlier tests of a session, and how much time it has left.
 
 Most faults of a suite hit the same few lines. If an error has propagated from a line once, it will in every
-test, so that verdict is *settled*. One that depends on the test's assertions is not: a later test may be the
-first to notice a double charge.
+test that reaches the line by the same route, so that verdict is *settled*. One that depends on the test's
+assertions is not: a later test may be the first to notice a double charge.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ def situation_of(kind: Kind, run: Run, step: Step) -> Hashable:
         origin: Hashable = fingerprint(command)
     else:
         actions = tuple(dict.fromkeys(map(action_of, (command, *command.queued))))
-        origin = (actions, step.site.sender, step.site.callers, step.site.client, step.site.socket_timeout)
+        origin = (actions, step.site.sender, step.site.route, step.site.client, step.site.socket_timeout)
     may_lose_ttl = step in run.before_first_ttl
     return kind.name, origin, command.delivery, may_lose_ttl, may_lose_ttl and bool(command.persistent)
 

@@ -17,6 +17,7 @@ from shoal.cli.exploring.commands import EXPIRES, action_of, all_keys, is_repeat
 from shoal.cli.exploring.evidence import (
     Trial,
     has_pending_message,
+    ignores_pending_entries,
     is_resent,
     lost_ttls,
     repeated_earlier_write,
@@ -33,6 +34,9 @@ _NEED_GROUP = ("XREADGROUP", "XAUTOCLAIM", "XCLAIM")
 
 _SET_TTL_ATOMICALLY = "Write the key and its TTL in one command, transaction or script."
 _FIX_HANDLER = "The code that handles this error has a bug of its own."
+_MAKE_CALL_IDEMPOTENT = "After the error, earlier writes of the call ran again. Make them idempotent."
+_END_THE_WAIT = "Retry, or pass the error on. If a retry was only waiting, raise the hang timeout."
+_RECLAIM = "No client has asked for pending entries. If none ever does, the message is stuck: use XAUTOCLAIM."
 _CHECK_REDELIVERY = "Check that the application reclaims it. Shorten its delay, or raise the hang timeout."
 
 
@@ -41,6 +45,11 @@ class Judgment(NamedTuple):
     remedy: str = ""
     evidence: str = ""
     """What went wrong, if the test's failure does not say it."""
+
+
+_LOST_ELEMENT = Judgment(
+    Verdict.LOST_ELEMENT, KEEP_UNTIL_DONE, "the element has left the server, and no client has received it"
+)
 
 
 @dataclass(frozen=True)
@@ -59,6 +68,8 @@ class Kind:
     max_similar: int | None = 2
     """How many commands with the same call site and fingerprint get the fault, in one test."""
     options: Mapping[str, object] = field(default_factory=dict)
+    hits_reply: bool = False
+    """Whether the command runs as usual, so that a node can choose it by what it has returned."""
     is_in_all: bool = True
     """False if the fault needs a certain deployment, and would be reported for most applications."""
 
@@ -86,7 +97,8 @@ def _judge_failure(trial: Trial, verdict: Verdict, remedy: str = "") -> Judgment
     assert failure is not None
     if failure.was_waiting and has_pending_message(trial):
         evidence = f"{failure.summary}, and the server has a message that was claimed but not acknowledged"
-        return Judgment(Verdict.WAITING, _CHECK_REDELIVERY, evidence)
+        advice = _RECLAIM if ignores_pending_entries(trial.run) else _CHECK_REDELIVERY
+        return Judgment(Verdict.WAITING, advice, evidence)
     return Judgment(Verdict.NO_RECOVERY if failure.cause is Cause.HANG else verdict, remedy)
 
 
@@ -98,19 +110,28 @@ def _lost_ttl(keys: list[str]) -> Judgment:
 
 
 def _judge_lost_reply(trial: Trial) -> Judgment:
-    """Look for a retry that has applied a write twice, or a popped element that nobody got."""
+    """Look for a retry that has applied a write twice, or a popped element that nobody got.
+
+    A worker that polls again has not retried its pop, and no delay of a retry excuses the loss.
+    """
     command = trial.hit.command
     has_lost_element = command.delivery == Delivery.POP and trial.cause not in (None, Cause.CRASH)
     was_waiting = trial.failure is not None and trial.failure.was_waiting
-    if _failed_after_retry(trial) and not (has_lost_element and was_waiting):
-        judgment = _judge_failure(trial, Verdict.WRONG, remedy_for_retry(command))
-        if judgment.verdict is Verdict.WRONG and _fails_without_duplicate(trial):
-            return Judgment(Verdict.INCONCLUSIVE)
-        return judgment
-    if has_lost_element:
-        evidence = "the element has left the server, and no client has received it"
-        return Judgment(Verdict.LOST_ELEMENT, KEEP_UNTIL_DONE, evidence)
-    return _judge_broken_connection(trial)
+    if has_lost_element and (was_waiting or not (_failed_after_retry(trial) and is_resent(trial))):
+        return _LOST_ELEMENT
+    if not _failed_after_retry(trial):
+        return _judge_broken_connection(trial)
+    judgment = _judge_failure(trial, Verdict.WRONG, _remedy_for_duplicate(trial))
+    if judgment.verdict is Verdict.WRONG and _fails_without_duplicate(trial):
+        return _LOST_ELEMENT if has_lost_element else Judgment(Verdict.INCONCLUSIVE)
+    return judgment
+
+
+def _remedy_for_duplicate(trial: Trial) -> str:
+    """Blame the command that has lost its reply, unless the call has gone back to an earlier write."""
+    if repeated_earlier_write(trial) and not is_resent(trial):
+        return _MAKE_CALL_IDEMPOTENT
+    return remedy_for_retry(trial.hit.command)
 
 
 def _fails_without_duplicate(trial: Trial) -> bool:
@@ -170,9 +191,7 @@ def _judge_broken_connection(trial: Trial) -> Judgment:
     if keys := lost_ttls(trial, trial.run):
         return _lost_ttl(keys)
     if trial.cause is Cause.HANG:
-        return _judge_failure(
-            trial, Verdict.NO_RECOVERY, "Nothing was sent again. Retry, or pass the error on."
-        )
+        return _judge_failure(trial, Verdict.NO_RECOVERY, f"Nothing was sent again. {_END_THE_WAIT}")
     return _without_finding(trial)
 
 
@@ -229,7 +248,8 @@ def _judge_expiry(trial: Trial) -> Judgment:
         return Judgment(Verdict.SURVIVED)
     first = _first_look(trial.clean, trial.target)
     assert first is not None
-    control = trial.rerun(trial.injection._replace(number=trial.clean.exposed_to("expire").index(first) + 1))
+    number = trial.clean.exposed_to("expire").index(first) + 1
+    control = trial.rerun(trial.injection._replace(number=number, selector=None))
     remedy = "A key can expire between two commands. Use one command or script, and handle a missing key."
     if keys and not lost_ttls(trial, control):
         return _lost_ttl(keys)._replace(remedy=remedy)
@@ -371,7 +391,10 @@ def _judge_data_loss(trial: Trial) -> Judgment:
 
 
 KINDS = (
-    Kind(LOST_REPLY, "Lost reply", _judge_lost_reply, is_harmless=_is_harmlessly_repeated, max_similar=None),
+    Kind(
+        LOST_REPLY, "Lost reply", _judge_lost_reply, is_harmless=_is_harmlessly_repeated,
+        max_similar=None, hits_reply=True,
+    ),
     Kind(
         "close", "Closed at", _judge_close, _is_worth_closing,
         is_harmless=_is_only_resent, options={"outage_for": EXPIRES},
@@ -389,7 +412,7 @@ KINDS = (
     Kind("lost-write", "Lost write", _judge_lost_write, _is_unconfirmed, max_similar=1, is_in_all=False),
     Kind(
         "timeout", "No reply", _judge_timeout, is_harmless=_is_harmlessly_repeated,
-        max_similar=1, is_in_all=False,
+        max_similar=1, hits_reply=True, is_in_all=False,
     ),
     Kind("data-loss", "Emptied at", _judge_data_loss, max_similar=1, is_in_all=False),
 )  # fmt: skip

@@ -38,6 +38,7 @@ def observing(
 def _rule_for(injection: Injection) -> Rule:
     rule = Rule(None, injection.kind, exposed_to=injection.kind, skip=injection.number - 1, count=1)
     rule.message.update(injection.options)
+    rule.message.update(injection.selector or {})
     return rule
 
 

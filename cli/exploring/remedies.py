@@ -10,7 +10,8 @@ from shoal.cli.exploring.commands import SCRIPTS, with_conditions
 KEEP_UNTIL_DONE = "Move the element to another key (LMOVE), and delete it there when it is done."
 
 _BY_COMMAND = {
-    r"B?[LR]M?POP|B?ZM?POP(MIN|MAX)?|SPOP|H?GETDEL": f"the retry took the next element. {KEEP_UNTIL_DONE}",
+    r"B?[LR]M?POP|B?ZM?POP(MIN|MAX)?|SPOP": f"the retry took the next element. {KEEP_UNTIL_DONE}",
+    r"H?GETDEL": "the retry found nothing. Read the value first, and delete it when it is used.",
     r"B?LMOVE|B?RPOPLPUSH|XREADGROUP|X(AUTO)?CLAIM": (
         "the retry took the next element. Read the pending ones before you take a new one."
     ),

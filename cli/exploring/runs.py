@@ -30,6 +30,8 @@ class Injection(NamedTuple):
     """Which of the commands that are exposed to this kind it hits, counted from 1."""
     options: Mapping[str, object]
     """Further fields of the nodes' rule."""
+    selector: Mapping[str, object] | None = None
+    """Fields that select the command instead of `number`, which shifts if other threads or tasks send too."""
 
     def __str__(self) -> str:
         return str(self.number) if self.kind == LOST_REPLY else f"{self.kind}:{self.number}"
@@ -67,6 +69,8 @@ class CallSite(NamedTuple):
     client: str = ""
     """The connection's class, and its settings for retries."""
     socket_timeout: float | None = None
+    route: int = 0
+    """A checksum of all lines between the test and the sender. A framework or a helper there may retry."""
 
 
 @dataclass(frozen=True, eq=False)
@@ -82,6 +86,13 @@ class Step:
     def signature(self) -> tuple[object, ...]:
         """Recognizes the step in another run."""
         return (action_of(self.command), self.site.sender) if self.site else fingerprint(self.command)
+
+    def is_like(self, other: Step) -> bool:
+        """Whether this is the same step as one of an earlier run. Keys are no help: they may be random."""
+        if self.site is None:
+            return self.signature[0] == other.signature[0]
+        other_callers = other.site and other.site.callers
+        return self.signature == other.signature and self.site.callers == other_callers
 
 
 class Cause(Enum):

@@ -1,6 +1,7 @@
 """Lets each run of a test start with the keys, functions and search indexes of its first run.
 
 A flush would not do: a fixture of the module or an earlier test may have stored keys that the test needs.
+A session may run several servers, of which a test uses one. The others only get INFO, which leaves them idle.
 """
 
 from __future__ import annotations
@@ -8,6 +9,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial
+from typing import NamedTuple
+from weakref import WeakKeyDictionary
 
 from shoal.cli.embedded.errors import Error
 from shoal.cli.embedded.process import NodeProcess
@@ -17,34 +20,59 @@ from shoal.cli.network.blocking import Command, Frame
 _Keys = dict[bytes, tuple[bytes, int]]
 """The DUMP and the PTTL of each key."""
 _Definitions = dict[int, list[Command]]
+_VERSION_FIELDS = ("rdb_changes_since_last_save", "rdb_saves", "rdb_last_save_time", "master_replid")
+
+
+class _Status(NamedTuple):
+    """What INFO says about a primary's data."""
+
+    databases: dict[int, bool]
+    """For each database that has keys, whether any has a TTL."""
+    version: tuple[str, ...]
+    """Changes with each write."""
+
+
+class _Copy(NamedTuple):
+    status: _Status
+    keys: dict[int, _Keys]
+    functions: bytes | None
+    definitions: _Definitions | None
+
+    def is_current(self, status: _Status) -> bool:
+        """Whether the node still has exactly this data. A TTL runs down without any write."""
+        return status == self.status and not any(status.databases.values())
+
+
+_latest_copies: WeakKeyDictionary[NodeProcess, _Copy] = WeakKeyDictionary()
 
 
 class SavedKeys:
     """A copy of the data of all running nodes. If a node refuses, a clean run shows whether that matters."""
 
     def __init__(self) -> None:
-        self._saved: dict[NodeProcess, dict[int, _Keys]] = {}
-        self._functions: dict[NodeProcess, bytes] = {}
-        self._definitions: dict[NodeProcess, _Definitions] = {}
+        self._copies: dict[NodeProcess, _Copy] = {}
         for process in list(NodeProcess.instances):
             with suppress(Error):
-                self._saved[process] = {number: _read(process, number) for number in _databases(process)}
-                self._functions[process] = process.call("FUNCTION", "DUMP").data
-                self._definitions[process] = _read_definitions(process)
+                status = _status(process)
+                copy = _current_copy(process, status) or _copy(process, status)
+                self._copies[process] = copy
+                _latest_copies[process] = copy
 
     def restore(self) -> None:
         """Put the data back. The keys come last, so that a new index has them at once."""
-        for process, functions in self._functions.items():
+        changed = {process: copy for process, copy in self._copies.items() if _has_changed(process, copy)}
+        for process, copy in changed.items():
             with suppress(Error):
-                if process.call("FUNCTION", "DUMP").data != functions:
-                    process.call("FUNCTION", "RESTORE", functions, "FLUSH")
-        for process, definitions in self._definitions.items():
+                if copy.functions is not None and process.call("FUNCTION", "DUMP").data != copy.functions:
+                    process.call("FUNCTION", "RESTORE", copy.functions, "FLUSH")
+        for process, copy in changed.items():
             with suppress(Error):
-                _write_definitions(process, definitions)
-        for process, saved in self._saved.items():
+                if copy.definitions is not None:
+                    _write_definitions(process, copy.definitions)
+        for process, copy in changed.items():
             with suppress(Error):
-                for number in {*saved, *_databases(process)}:
-                    _write(process, number, saved.get(number, {}))
+                for number in {*copy.keys, *_status(process).databases}:
+                    _write(process, number, copy.keys.get(number, {}))
 
 
 def read_ttls() -> dict[str, bool]:
@@ -52,11 +80,36 @@ def read_ttls() -> dict[str, bool]:
     has_ttl: dict[str, bool] = {}
     for process in list(NodeProcess.instances):
         with suppress(Error):
-            for number, has_volatile_keys in _databases(process).items():
-                keys = _names(process, number)
+            status = _status(process)
+            copy = _current_copy(process, status)
+            for number, has_volatile_keys in status.databases.items():
+                keys = list(copy.keys[number]) if copy else _names(process, number)
                 volatile = _volatile(process, number, keys) if has_volatile_keys else set()
                 has_ttl |= {key.decode("utf-8", "surrogateescape"): key in volatile for key in keys}
     return has_ttl
+
+
+def _copy(process: NodeProcess, status: _Status) -> _Copy:
+    keys = {number: _read(process, number) for number in status.databases}
+    functions = None
+    definitions = None
+    with suppress(Error):
+        functions = process.call("FUNCTION", "DUMP").data
+        definitions = _read_definitions(process)
+    return _Copy(status, keys, functions, definitions)
+
+
+def _current_copy(process: NodeProcess, status: _Status) -> _Copy | None:
+    copy = _latest_copies.get(process)
+    return copy if copy is not None and copy.is_current(status) else None
+
+
+def _has_changed(process: NodeProcess, copy: _Copy) -> bool:
+    """Whether a node's data may differ from the copy. One that is down or a replica cannot take it."""
+    try:
+        return not copy.is_current(_status(process))
+    except Error:
+        return False
 
 
 def _volatile(process: NodeProcess, number: int, keys: list[bytes]) -> set[bytes]:
@@ -83,14 +136,15 @@ def _write_definitions(process: NodeProcess, saved: _Definitions) -> None:
             _call(process, number, [*indexes, *words, *wanted])
 
 
-def _databases(process: NodeProcess) -> dict[int, bool]:
-    """Map the databases that have keys to whether any has a TTL. Raises Error for a replica."""
-    fields = process.info("INFO", "keyspace", "replication")
+def _status(process: NodeProcess) -> _Status:
+    """Query a primary. Raises Error for a replica."""
+    fields = process.info("INFO", "keyspace", "replication", "persistence")
     if fields["role"] != "master":
         raise Error(f"{process} is a replica")
-    return {
-        int(name[2:]): ",expires=0," not in text for name, text in fields.items() if name.startswith("db")
-    }
+    lines = {name: text for name, text in fields.items() if name.startswith("db")}
+    databases = {int(name[2:]): ",expires=0," not in text for name, text in lines.items()}
+    version = (str(process.pid), *(fields[name] for name in _VERSION_FIELDS), *lines.values())
+    return _Status(databases, version)
 
 
 def _read(process: NodeProcess, number: int) -> _Keys:

@@ -119,7 +119,7 @@ class Overview:
     serving: int
     """The number of slots that clients can use."""
     nodes: list[NodeRow]
-    """Those in trouble come first."""
+    """One row for each node. The nodes in trouble come first."""
     databases: list[DatabaseRow]
     """Empty unless the cluster has whole databases."""
     moves: list[Move]

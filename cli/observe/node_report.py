@@ -44,7 +44,7 @@ class NodeReport:
     """When the process started, on the tool's clock."""
     counts: Counts = field(default_factory=Counts)
     activities: Sequence[Activity] = ()
-    """Those of the last rounds, oldest first. Empty after a restart, and after CONFIG RESETSTAT."""
+    """The node's activity in the last rounds, oldest first. Empty after a restart or CONFIG RESETSTAT."""
     cpu_share: float | None = None
     owners_changed_at: float = -inf
     """When the tool last saw the node's slot map change."""

@@ -20,7 +20,7 @@ class Requests:
 
     def __init__(self, link: Client) -> None:
         self.titles: set[str] = set()
-        """Those of all commands so far."""
+        """The titles of all commands so far."""
         self._link = link
         self._own = Counts()
         self._refusals: dict[str, tuple[float, ReplyError]] = {}

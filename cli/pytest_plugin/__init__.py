@@ -4,7 +4,8 @@
 - servers.py: the servers of a session, their reset between tests, and the report of a failed test.
 - marker.py, variables.py: `pytest.mark.shoal`, and the variables of `--shoal-env`.
 - async_clients.py, trio_bridge.py: redis-py's asyncio client under any event loop.
-- emulation.py: the refusals of `--shoal-emulate`.
+- emulation.py, cluster_clients.py: the refusals of `--shoal-emulate` and of a surrounding `shoal run`.
+- tracing.py: the hooks that emulation.py and cluster_check.py share.
 - drop_in.py: the fixture names of pytest-redis and pytest-databases.
 - explore.py, cluster_check.py, sessions.py: the options of docs/guides/failures.md.
 - reruns.py, rerun_threads.py, background_errors.py: running one test again, for `cli/exploring`.

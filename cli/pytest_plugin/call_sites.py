@@ -82,6 +82,7 @@ class Frames:
             is_test=self._is_test_or_helper(innermost),
             is_in_test_file=self.is_in_test_file(innermost),
             callers=self._callers(frames),
+            route=self._route(frames),
         )
         project = next((frame for frame in frames if not _is_installed(frame)), innermost)
         if project is innermost:
@@ -110,6 +111,10 @@ class Frames:
             elif not is_in_project:
                 lines.append(self.line(frame, frame.f_lineno)._replace(text=""))
         return tuple(dict.fromkeys(lines))  # the depth of a recursion is data
+
+    def _route(self, frames: Sequence[FrameType]) -> int:
+        lines = [(frame.f_code.co_filename, frame.f_lineno) for frame in frames if not self.is_test(frame)]
+        return crc32(ascii(list(dict.fromkeys(lines))).encode())
 
 
 def is_user_code(frame: FrameType) -> bool:

@@ -2,45 +2,30 @@
 
 from __future__ import annotations
 
-from collections.abc import Generator
-from contextlib import ExitStack, closing
 from typing import TYPE_CHECKING
 
 import pytest
 
-from shoal.cli.embedded.faults import on_all_nodes
-from shoal.cli.embedded.rules import Rule
 from shoal.cli.exploring.cluster_check import ClusterReport, Refusal, RefusalFinder
-from shoal.cli.pytest_plugin.call_sites import Tracer
+from shoal.cli.exploring.runs import Step
 from shoal.cli.pytest_plugin.sessions import conclude, read_baseline
+from shoal.cli.pytest_plugin.tracing import TracingPlugin, record_on_all_nodes
 
 if TYPE_CHECKING:
     from _pytest.terminal import TerminalReporter
 
 
-class ClusterCheck:
+class ClusterCheck(TracingPlugin):
     """Checks the commands of each test. The findings travel with its reports, for xdist."""
 
     def __init__(self, config: pytest.Config) -> None:
         self._report = ClusterReport(read_baseline(config))
         self._finder = RefusalFinder()
-        self._cleanup = ExitStack()
-        config.add_cleanup(self._cleanup.close)
-        self._rule = self._cleanup.enter_context(closing(Rule(None, "record")))
-        self._cleanup.enter_context(on_all_nodes(self._rule))
-        self._tracer = self._cleanup.enter_context(closing(Tracer(config.rootpath, numbers_calls=False)))
+        super().__init__(config, record_on_all_nodes(config, "record"))
 
-    @pytest.hookimpl(wrapper=True)
-    def pytest_runtest_protocol(self, item: pytest.Item) -> Generator[None, object, object]:
-        with self._tracer.tracing(item):
-            return (yield)
-
-    @pytest.hookimpl(wrapper=True)
-    def pytest_runtest_makereport(self) -> Generator[None, pytest.TestReport, pytest.TestReport]:
-        report = yield
-        checked, refusals = self._finder.check(self._tracer.locate(self._rule.read()))
+    def inspect(self, report: pytest.TestReport, steps: list[Step]) -> None:
+        checked, refusals = self._finder.check(steps)
         vars(report)["shoal_cluster_check"] = checked, list(map(list, refusals))
-        return report
 
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
         checked, refusals = getattr(report, "shoal_cluster_check", (0, ()))

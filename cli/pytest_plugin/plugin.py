@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
 import pytest
 
 if TYPE_CHECKING:
+    from pathlib import Path
+
     import redis
     import redis.asyncio
 
@@ -157,6 +160,20 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
         from shoal.cli.pytest_plugin.emulation import RefusalRecorder
 
         config.pluginmanager.register(RefusalRecorder(config))
+    if folder := _emulating_run():
+        from shoal.cli.pytest_plugin.emulation import CallSiteWriter
+
+        config.pluginmanager.register(CallSiteWriter(config, folder))
+
+
+def _emulating_run() -> Path | None:
+    """Return the folder of the `shoal run` around this session, if its nodes emulate another server."""
+    if "SHOAL_RUN" not in os.environ:  # other sessions import nothing for this
+        return None
+    from shoal.cli.local.current_run import REFUSALS_LINK, run_folder
+
+    folder = run_folder()
+    return folder if folder and (folder / REFUSALS_LINK).exists() else None
 
 
 def _emulates(config: pytest.Config, items: list[pytest.Item]) -> bool:
@@ -183,7 +200,7 @@ class _RefusalListener:
 
             self._summary = RefusalSummary()
             self._config.pluginmanager.register(self._summary)
-        self._summary.add(rows, report.nodeid)
+        self._summary.add(rows)
 
 
 class _ResultListener:

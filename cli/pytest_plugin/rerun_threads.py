@@ -22,6 +22,8 @@ def blocked_clients() -> set[tuple[NodeProcess, str]]:
     found = set()
     for process in list(NodeProcess.instances):
         with suppress(Error):
+            if process.info("INFO", "clients")["blocked_clients"] == "0":  # unlike INFO, a listing wakes it
+                continue
             ids = re.findall(r"^id=(\d+) .* flags=\w*b", process.call("CLIENT", "LIST").text, re.MULTILINE)
             found |= {(process, number) for number in ids}
     return found

@@ -44,8 +44,9 @@ class Toolkit(NamedTuple):
     kinds: Container[str]
     """The names of the faults that may be injected. Some need more queries in each run."""
     first_tracer: Tracer
+    """Finds the call sites in a test's first run."""
     tracer: Tracer
-    """That of the reruns, which also tells the application's calls apart."""
+    """Finds the call sites in reruns, and also numbers the test's calls into the application."""
     threads: RerunThreads
 
 

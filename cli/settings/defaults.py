@@ -22,7 +22,7 @@ _NAMES_BY_VALUE = {
         activedefrag aof-disable-auto-gc aof-timestamp-enabled appendonly cluster-allow-reads-when-down
         cluster-bus-port-protected-mode cluster-durable-linearizable-reads cluster-plain-split-transactions
         cluster-replicas-vote cluster-resolve-hostnames cluster-shared-state dual-channel-replication-enabled
-        extended-redis-compatibility
+        cluster-hide-partial-slot-map extended-redis-compatibility
         hide-user-data-from-log lazyfree-lazy-eviction lazyfree-lazy-expire lazyfree-lazy-server-del
         lazyfree-lazy-user-del lazyfree-lazy-user-flush no-appendfsync-on-rewrite rdb-del-sync-files
         repl-disable-tcp-nodelay replica-ignore-disk-write-errors replica-lazy-flush sanitize-dump-payload

@@ -122,14 +122,26 @@ class ClusterMonitor:
             print_stderr(escape(f"Warning: {address} does not answer, so its commands are missing."))
 
     def _find_primaries(self) -> list[Address]:
+        """Return the primaries from the first node that knows any. One that has lost its disk knows none."""
+        primaries = None
         if self._poller is not None:
             with suppress(ConnectionLostError):
-                return read_primaries(self._poller)
-        for address in [*self._streams, *self._session.seeds]:
+                primaries = read_primaries(self._poller)
+        for address in dict.fromkeys([*self._streams, *self._session.seeds]):
+            if primaries:
+                break
             with suppress(ConnectionLostError):
-                self._poller = self._session.open(address, _TIMEOUT_SECONDS)
-                self._poller.send(("CLIENT", "INFO"))
-                if found := _CLIENT_ADDRESS.search(self._poller.receive().data):
-                    self._poller_label = found[1] + b"]"
-                return read_primaries(self._poller)
-        raise ConnectionLostError("no node of the cluster answers")
+                primaries = read_primaries(self._replace_poller(address))
+        if primaries is None:
+            raise ConnectionLostError("no node of the cluster answers")
+        return primaries
+
+    def _replace_poller(self, address: Address | str) -> BlockingClient:
+        poller = self._session.open(address, _TIMEOUT_SECONDS)
+        if self._poller is not None:
+            self._poller.close()
+        self._poller = poller
+        poller.send(("CLIENT", "INFO"))
+        if found := _CLIENT_ADDRESS.search(poller.receive().data):
+            self._poller_label = found[1] + b"]"
+        return poller

@@ -29,6 +29,7 @@ from shoal.cli.shell.shards import (
 )
 from shoal.cli.shell.slot_map import parse_redirect
 from shoal.cli.tls_choice import choose_tls
+from shoal.cli.topology.views import is_outside_any_cluster, parse_cluster_nodes
 from shoal.support.error_texts import KnownError
 
 _MAX_REDIRECTS = 16
@@ -81,13 +82,26 @@ class Session:
         return escape(f"{self._client.address}{database}{'(TX)' if self._is_in_transaction else ''}> ")
 
     def connection(self) -> BlockingClient:
-        """Return the current connection, or a new one to the first server that accepts it."""
+        """Return the current connection, or a new one to the first server that accepts it.
+
+        Of several given addresses, a node that belongs to no cluster is the last choice.
+        """
         if self._client is not None and not self._client.is_closed:
             return self._client
-        for address in self.seeds[:-1]:
-            with suppress(ConnectionLostError):
-                return self._connect(address)
-        return self._connect(self.seeds[-1])
+        has_choice = self._local is None and len(self.seeds) > 1
+        outsiders = []
+        failures = []
+        for address in self.seeds:
+            try:
+                client = self._connect(address)
+                if not (has_choice and _is_outsider(client)):
+                    return client
+                outsiders.append(address)
+            except ConnectionLostError as failure:
+                failures.append(failure)
+        if outsiders:
+            return self._connect(outsiders[0])
+        raise failures[-1]
 
     def reconnected(self) -> BlockingClient:
         """Like `connection`, but first drop an idle connection that the server has closed."""
@@ -279,6 +293,13 @@ def _local_address(address: Address, local: LocalCluster) -> Address:
     if any(member.port == address.port for member in unmanaged):
         return address
     return Address(local.host, address.port)
+
+
+def _is_outsider(client: BlockingClient) -> bool:
+    """Whether a node has neither slots nor peers. A server that refuses to say is taken for a member."""
+    client.send(("CLUSTER", "NODES"))
+    reply = client.receive_reply()
+    return not reply.is_error and is_outside_any_cluster(parse_cluster_nodes(reply.text))
 
 
 def _is_other_server(client: BlockingClient, local: LocalCluster) -> bool:

@@ -139,10 +139,16 @@ def open_shards(seeds: Sequence[Address], connect: Connect) -> Iterator[list[Sha
 
 
 def _find_primaries(seeds: Sequence[Address], connect: Connect) -> list[Address]:
+    """Return the primaries from the first seed that knows any."""
+    primaries = None
     for seed in seeds:
         with suppress(ConnectionLostError), closing(connect(seed, _ANSWER_SECONDS)) as client:
-            return read_primaries(client)
-    raise CliError("no node of the cluster answers; see shoal why")
+            primaries = read_primaries(client)
+        if primaries:
+            break
+    if primaries is None:
+        raise CliError("no node of the cluster answers; see shoal why")
+    return primaries
 
 
 def _view(client: BlockingClient) -> list[NodeEntry]:

@@ -39,8 +39,17 @@ def read_slot_ranges(client: BlockingClient) -> list[OwnedRange]:
 
 
 def read_primaries(client: BlockingClient) -> list[Address]:
-    """Return the primaries that own slots, in the order of their slots."""
-    return list(dict.fromkeys(owned.primary for owned in read_slot_ranges(client)))
+    """Return the primaries that own slots, in the order of their slots.
+
+    A node that has yet to join knows none, also if it says so with `cluster-hide-partial-slot-map`.
+    """
+    try:
+        ranges = read_slot_ranges(client)
+    except ReplyError as error:
+        if error.code != "CLUSTERDOWN":
+            raise
+        return []
+    return list(dict.fromkeys(owned.primary for owned in ranges))
 
 
 def parse_redirect(reply: Frame, sender: Address | str) -> Redirect | None:

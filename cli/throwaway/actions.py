@@ -16,10 +16,11 @@ from shoal.cli.embedded.process import NodeProcess
 from shoal.cli.embedded.rules import Rule
 from shoal.cli.embedded.server import Server
 from shoal.cli.errors import CliError
-from shoal.cli.exploring.emulation_report import REFUSALS, Refusal, refusals_in
+from shoal.cli.exploring.emulation_report import REFUSALS, Refusal, with_call_sites
 from shoal.cli.exploring.observation import observing
-from shoal.cli.exploring.runs import Injection, Observation, Step
+from shoal.cli.exploring.runs import Injection, Observation
 from shoal.cli.exploring.saved_keys import SavedKeys
+from shoal.cli.local.current_run import CALL_SITES_FILE, REFUSALS_LINK
 from shoal.cli.network.addresses import LOCAL_HOST
 from shoal.cli.throwaway.server import Throwaway
 
@@ -89,9 +90,12 @@ class Actions:
     def do_record_refusals(self) -> None:
         self._refusals = self._emulating.enter_context(closing(Rule(None, REFUSALS)))
         self._emulating.enter_context(on_all_nodes(self._refusals))
+        (self._server.folder / CALL_SITES_FILE).touch()
+        (self._server.folder / REFUSALS_LINK).symlink_to(self._refusals.path)
 
     def do_read_refusals(self) -> list[Refusal]:
-        return refusals_in(map(Step, self._refusals.read() if self._refusals else ()))
+        commands = self._refusals.read() if self._refusals else ()
+        return with_call_sites(commands, self._server.folder / CALL_SITES_FILE)
 
     # --- commands and the clock --------------------------------------------------------------------
 

@@ -127,7 +127,7 @@ class Command:
 
         Its whole process group ends with it, because a worker that is left would disturb the next run.
         """
-        signal.pthread_sigmask(signal.SIG_SETMASK, self._original_mask)
+        signal.pthread_sigmask(signal.SIG_BLOCK, self._signals)  # an exit during the start would leak it
         with tempfile.TemporaryFile() as output:
             try:
                 child = self._start(
@@ -136,6 +136,7 @@ class Command:
             except OSError as problem:
                 raise CliError(f"cannot run {self._words[0]} again: {problem.strerror}") from None
             try:
+                signal.pthread_sigmask(signal.SIG_SETMASK, self._original_mask)
                 status = child.wait(timeout)
             except subprocess.TimeoutExpired:
                 status = None

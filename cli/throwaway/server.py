@@ -52,7 +52,7 @@ class Throwaway:
     """The nodes of a run, and the variables and files that lead to them."""
 
     def __init__(self, request: Request, folder: Path) -> None:
-        self._folder = folder
+        self.folder = folder
         self._extra_variables = request.env
         self._uses_primary_endpoint = request.endpoint == "primary"
         self._is_plain = (request.plain or request.single_shard) and not self._uses_primary_endpoint
@@ -105,14 +105,14 @@ class Throwaway:
             fields[CACERT_VARIABLE] = "cacert"
         fields.update(self._extra_variables)
         return {
-            VARIABLE: str(self._folder),
+            VARIABLE: str(self.folder),
             **({"REDISCLI_AUTH": self.group.password} if self.group.password else {}),
             **{name: read_field(field, self.group, self.url) for name, field in fields.items()},
         }
 
     def publish(self) -> None:
         """Make the folder look like one of `shoal up`, but keep it out of the user's index."""
-        folder = self._folder
+        folder = self.folder
         nodes = processes_of(self.group)
         if not (folder / NODES_LINK).exists():
             (folder / NODES_LINK).symlink_to(nodes[0].node_dir.parent)

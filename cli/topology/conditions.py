@@ -81,7 +81,16 @@ def nodes_named_by(fields: Mapping[str, str], code: str) -> frozenset[str]:
 
 def crash_looping(states: InfoByNode) -> set[str]:
     """Return the IDs of the nodes that keep restarting, according to any of their peers."""
-    return {node for fields in states.values() for node in nodes_named_by(fields, "crash-loop")}
+    return _named_by_any(states, "crash-loop")
+
+
+def possible_winners(states: InfoByNode) -> set[str]:
+    """Return the IDs of the replicas that may have won an election, according to any of their peers."""
+    return _named_by_any(states, "open-election")
+
+
+def _named_by_any(states: InfoByNode, code: str) -> set[str]:
+    return {node for fields in states.values() for node in nodes_named_by(fields, code)}
 
 
 def has_structured_conditions(fields: Mapping[str, str]) -> bool:

@@ -107,6 +107,12 @@ def parse_cluster_nodes(text: str) -> list[NodeEntry]:
     return entries
 
 
+def is_outside_any_cluster(view: Iterable[NodeEntry]) -> bool:
+    """Whether a node has neither slots nor peers, as after its removal or the loss of its disk."""
+    known = [entry for entry in view if "handshake" not in entry.flags]
+    return len(known) == 1 and not known[0].ranges
+
+
 def add_internal_names(view: Iterable[NodeEntry], cluster_info: Mapping[str, str]) -> list[NodeEntry]:
     """Complete a view with the host names that an external port reports only in CLUSTER INFO."""
     items = map(_INTERNAL_NAME.fullmatch, cluster_info.get("cluster_internal_names", "").split(","))

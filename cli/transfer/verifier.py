@@ -30,7 +30,7 @@ _KEYS_AT_ONCE = 2000
 
 class Finding(NamedTuple):
     database: int
-    """Its number in A."""
+    """The number of the database on side A of the comparison."""
     key: bytes
     difference: Difference
     is_changing: bool = False

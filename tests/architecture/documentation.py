@@ -45,15 +45,16 @@ _ABBREVIATIONS = (
 _PLACEHOLDERS = "ARG HOST IMAGE OLD PID PORT PWD REDIS SECRET SHOAL"
 _OTHER_PROGRAMS = "--cluster BASE CONT EXIT EXTRAS PYTHONPATH STOP docker down pip pipx pytest redis-cli uv"
 _EXAMPLES = "GREET TAG ADD FIND"
-_NOT_IN_SHOAL = "CLUSTERSCAN STRALGO"
 _ERROR_CODES = "DENIED NOGROUP"  # the index of the source misses those in bytes
 FOREIGN = {
     *f"{_ABBREVIATIONS} {_PLACEHOLDERS} {_OTHER_PROGRAMS} {_EXAMPLES}".split(),
     *_ERROR_CODES.split(),
-    *_NOT_IN_SHOAL.split(),
     *(
         "kubectl",
         "dnsLookup",
+        "os.clock",
+        "redis.REDIS_VERSION",
+        "redis.acl_check_cmd",
         "--server-side",
         "--force-conflicts",
         "podman-compose",

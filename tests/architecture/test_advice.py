@@ -66,6 +66,7 @@ TESTED_BY = {
         "too_many_clients": ["liveness._RAISE_MAXCLIENTS"],
         "endless_script": ["liveness._REFUSALS"],
         "empty_primary_whose_replica_may_not_fail_over": ["node_conditions._advise_on_empty_primary"],
+        "candidate_that_has_won_unheard": ["failover.open_elections"],
         "client_pause": ["node_conditions.condition_finding", "remedies.node_command"],
         "replica_that_was_cut_off_for_long": ["failover._why_not_promoted"],
     },

@@ -57,7 +57,7 @@ def selected_by(stage):
 def test_each_test_is_either_in_the_quick_run_or_in_the_rest():
     quick = selected_by("pytest")
     architecture = set(selected_by("architecture")) - set(quick)
-    rest = [*architecture, *selected_by("processes"), *selected_by("slow")]
+    rest = [*architecture, *selected_by("processes"), *selected_by("scenarios"), *selected_by("slow")]
     assert quick and rest and sorted(quick + rest) == collected(*PYTEST, "tests")
 
 

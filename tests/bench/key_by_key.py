@@ -10,13 +10,13 @@ import sys
 import tempfile
 import time
 from argparse import Namespace
-from contextlib import ExitStack
+from contextlib import ExitStack, nullcontext
 from pathlib import Path
 from statistics import median
 
 from shoal.cluster.slots import key_slot
 from tests.bench.load import cpu_seconds
-from tests.bench.migration_load import GIVE_UP_AFTER_SECONDS, wait_for_agreement
+from tests.bench.migration_load import GIVE_UP_AFTER_SECONDS, client, wait_for_agreement
 from tests.bench.report import Table, argument_parser, exit_status, parse_options
 from tests.bench.servers import NO_SYNC_DELAY, PROGRAMS, connected, send_all
 from tests.peers import REDIS7_CLI
@@ -35,6 +35,12 @@ def _fill(node: Node, count: int) -> None:
             send_all(connection, ((b"SET", key, VALUE) for key in keys if first <= key_slot(key) <= last))
 
 
+def _load(count: int, slots: int) -> list[tuple[bytes, ...]]:
+    """Return a write and a read for each key in the slots that move."""
+    keys = [key for number in range(count) if key_slot(key := b"key:%d" % number) < slots]
+    return [command for key in keys for command in ((b"SET", key, VALUE), (b"GET", key))]
+
+
 def _reshard(nodes: list[Node], source: Node, target: Node, slots: int) -> tuple[float, float]:
     """Return the duration, and the CPU time of all nodes."""
     command = [str(REDIS7_CLI), "--cluster", "reshard", source.address, "--cluster-yes"]
@@ -49,6 +55,7 @@ def _reshard(nodes: list[Node], source: Node, target: Node, slots: int) -> tuple
 def measure(options: Namespace) -> dict[str, list[tuple[float, float]]]:
     """Move the slots back and forth. The servers alternate, so that other load affects them all."""
     directives = (*NO_SYNC_DELAY, "--appendonly", "yes" if options.aof else "no")
+    commands = _load(options.keys, options.slots)
     rounds: dict[str, list[tuple[float, float]]] = {name: [] for name in options.servers}
     with tempfile.TemporaryDirectory() as folder, ExitStack() as stack:
         clusters = {}
@@ -59,7 +66,9 @@ def measure(options: Namespace) -> dict[str, list[tuple[float, float]]]:
             _fill(clusters[name][0], options.keys)
         for number in range(options.rounds):
             for name, nodes in clusters.items():
-                rounds[name].append(_reshard(nodes, nodes[number % 2], nodes[1 - number % 2], options.slots))
+                source, target = nodes[number % 2], nodes[1 - number % 2]
+                with client(source.port, commands) if options.load else nullcontext():
+                    rounds[name].append(_reshard(nodes, source, target, options.slots))
                 assert sum(node.ask("DBSIZE") for node in nodes[:3]) == options.keys
     return rounds
 
@@ -71,6 +80,7 @@ def main() -> int:
     parser.add_argument("--keys", type=int, default=100_000, help="in the whole cluster")
     parser.add_argument("--replicas", type=int, default=0, help="of each primary")
     parser.add_argument("--aof", action="store_true")
+    parser.add_argument("--load", action="store_true", help="a client writes and reads the moving slots")
     parser.add_argument("--rounds", type=int, default=5)
     options = parse_options(parser)
     measured = measure(options)

@@ -1,8 +1,8 @@
 """`python -m tests.bench.sweep`: the server's CPU time for every data command, with small and large values.
 
-One client keeps 16 commands in flight. `sweep_cases.py` and `sweep_module_cases.py` have the commands. Valkey
-lacks some of them. Each command with a compiled handler runs twice more: `observed` while a client subscribes
-to all keyspace events, and `in-multi` in transactions of 16.
+One client keeps 16 commands in flight, by default. `sweep_cases.py` and `sweep_module_cases.py` have the
+commands. Valkey lacks some of them. Each command with a compiled handler runs twice more: `observed` while a
+client subscribes to all keyspace events, and `in-multi` with each batch in a transaction.
 """
 
 from __future__ import annotations
@@ -118,8 +118,11 @@ class Connection:
 
 
 class Client:
-    def __init__(self, server: Server, group: Group, size: Size, stack: ExitStack) -> None:
+    def __init__(
+        self, server: Server, group: Group, size: Size, stack: ExitStack, in_flight: int = IN_FLIGHT
+    ) -> None:
         self._pid, self._group, self._size = server.pid, group, size
+        self._in_flight = in_flight
         self._connection = Connection(server, stack)
         send_all(self._connection.socket, group.data(size))
         self._binary = {"{payload}": self._connection.ask("DUMP", "hash"), "{vector}": vector(Random(0))}
@@ -150,12 +153,13 @@ class Client:
         before, after, more_replies = (MULTI, EXEC, 2) if self._group.is_in_multi else (b"", b"", 0)
         for batch in batches:
             self._connection.socket.sendall(before + batch + after)
-            for _ in range(IN_FLIGHT + more_replies):
+            for _ in range(self._in_flight + more_replies):
                 self._connection.read()
 
     def _pack(self, text: str) -> list[bytes]:
         packed = [*map(hiredis.pack_command, self._calls(shlex.split(text)))]
-        return [b"".join(packed[first : first + IN_FLIGHT]) for first in range(0, len(packed), IN_FLIGHT)]
+        starts = range(0, len(packed), self._in_flight)
+        return [b"".join(packed[start : start + self._in_flight]) for start in starts]
 
     def _calls(self, words: Sequence[str]) -> Iterator[Command]:
         size = self._size
@@ -178,6 +182,7 @@ def main() -> int:
     parser.add_argument("--sizes", nargs="+", choices=list(SIZES), default=list(SIZES))
     parser.add_argument("--only", nargs="+", metavar="COMMAND", help="instead of all commands of the cases")
     parser.add_argument("--rounds", type=int, default=3, help="after one that warms up")
+    parser.add_argument("--in-flight", type=int, choices=(1, 2, 4, 8, 16), default=IN_FLIGHT)
     options = parse_options(parser)
     table, rows = Table("CPU µs per command", options.servers), {}
     for name in options.cases:
@@ -201,7 +206,10 @@ def measure_group(group: Group, options: Namespace) -> Iterator[tuple[str, Row]]
     note = "" if group.reference == REFERENCE else f", against {group.reference}"
     for size in (size for size in group.sizes if cases and size in options.sizes):
         with start(dict.fromkeys(programs.values())) as servers, ExitStack() as stack:
-            clients = {name: Client(server, group, SIZES[size], stack) for name, server in servers.items()}
+            clients = {
+                name: Client(server, group, SIZES[size], stack, options.in_flight)
+                for name, server in servers.items()
+            }
             for case in cases:
                 figures = measure(clients, case, options.rounds)
                 row = {name: figures[program] for name, program in programs.items() if program in figures}

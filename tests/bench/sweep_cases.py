@@ -165,6 +165,7 @@ EXPIRE string2 900 NX; EXPIRE string2 900 XX; EXPIRE string2 9{i} GT; PEXPIRE st
 SET tmp:{i} x => EXPIRE tmp:{i} 0; SCAN 0 TYPE hash COUNT 100; BITCOUNT bits 1 -1; BITPOS bits 1 3 -1 BIT
 BITOP OR tmp string string2; BITOP ONE tmp string string2; BITFIELD string2 SET u8 #1 200
 BITFIELD string2 OVERFLOW SAT INCRBY u4 0 1 OVERFLOW FAIL INCRBY i5 100 1 GET u63 1
+BITFIELD tmp:{i} OVERFLOW SAT INCRBY u8 #3 1 GET u8 #0
 PFADD sketch2 {a} {b} {new}; HSET tmp:{i} a 1 b 2 c 3 d {text}; HSET expiring {b} {a}; HGET expiring {a}
 HGETALL expiring; HSCAN hash 0 MATCH *1* COUNT 100 NOVALUES; HEXPIRE expiring 900 GT FIELDS 2 {a} {b}
 HGETEX hash FIELDS 2 {a} {b}; HSETEX expiring FXX KEEPTTL FIELDS 1 {a} {b}; RPUSH tmp:{i} {a} {b} {new}

@@ -21,6 +21,7 @@ JSON = """
 JSON.GET doc; JSON.GET doc $; JSON.GET doc $.address.city; JSON.GET doc .name; JSON.GET doc $.orders[2]
 JSON.GET doc $.name $.score; JSON.GET doc $.orders[*].id; JSON.GET doc $.orders[1:4]; JSON.GET doc $..sku
 JSON.GET doc $.orders[?(@.total>50)].id; JSON.GET doc '$.orders[?(@.sku=="sku-3" && @.id<5)]'
+JSON.GET doc $.orders[-1] $.address.city; JSON.SET doc $.orders[-1].id {i}
 JSON.GET doc INDENT ' ' NEWLINE _ $.address; JSON.MGET doc doc $.name; JSON.TYPE doc $.score
 JSON.STRLEN doc $.name; JSON.OBJLEN doc $; JSON.OBJKEYS doc $; JSON.RESP doc $.address
 JSON.DEBUG MEMORY doc $.address; JSON.SET tmp $ {document}; JSON.SET doc $.score 13.5

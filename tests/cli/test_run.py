@@ -11,6 +11,7 @@ import sys
 import pytest
 
 import shoal
+from shoal.cli.throwaway.runner import Command, exit_once
 from shoal.support.processes import identify, parent_pids
 from tests.cli.runs import ONLY_INSIDE_A_RUN, Place
 from tests.patience import DEADLINE_SECONDS, attempts
@@ -262,6 +263,28 @@ def test_a_rerun_ends_with_its_runner(place, number):
         runner.send_signal(number)
         runner.communicate(timeout=DEADLINE_SECONDS)  # the supervisor has the same standard error
     assert not rerun.is_alive() and place.leftovers == []
+
+
+def test_a_signal_during_the_start_of_a_rerun_ends_that_rerun(monkeypatch):
+    with open(os.devnull, "wb") as supervisor:
+        command = Command(["sleep", "1000"], os.environ, {signal.SIGUSR1}, supervisor)
+        start = command._start
+        children = []
+
+        def start_and_signal(**options):
+            children.append(start(**options))
+            signal.raise_signal(signal.SIGUSR1)
+            return children[0]
+
+        monkeypatch.setattr(command, "_start", start_and_signal)
+        previous = signal.signal(signal.SIGUSR1, exit_once)
+        try:
+            with pytest.raises(SystemExit):
+                command.rerun(DEADLINE_SECONDS)
+            assert children[0].poll() is not None
+        finally:
+            signal.signal(signal.SIGUSR1, previous)
+            children[0].kill()
 
 
 def test_a_run_with_tls_exports_the_fields_that_are_asked_for(place):

@@ -20,7 +20,7 @@ from shoal.cli.shell.session import Session
 from shoal.cli.shell.slot_map import read_primaries
 from shoal.cluster.slots import key_slot
 from tests.cli.conftest import Nodes, Outcome, ask, eventually, node_id, port_of, shoal
-from tests.ports import HOST
+from tests.ports import HOST, free_port
 
 pytestmark = pytest.mark.processes
 
@@ -157,6 +157,21 @@ def test_monitor_shows_all_shards_and_hides_its_own_polling(session, pair, monke
             clients[0].call("GET", "b")
             clients[1].call("GET", "a")
             assert {each.text.partition("] ")[2] for each in islice(replies, 2)} == {'"GET" "a"', '"GET" "b"'}
+
+
+def test_a_node_outside_the_cluster_is_the_last_choice(cli, pair, nodes, monkeypatch):
+    (empty,) = nodes.start(1)
+    monkeypatch.setenv("SHOAL_TARGET", f"{empty},{pair[0]}")
+    assert cli("SET", "a", 1).out == "OK\n"
+    assert cli("DBSIZE").out == "1\n"
+    with (
+        closing(Session(parse_arguments(build_parser(), ["cli"]))) as session,
+        closing(ClusterMonitor(session)) as monitor,
+    ):
+        assert next(monitor.replies()).text == "OK"
+        assert "cmd=monitor" in ask(pair[1], "CLIENT", "LIST")
+    monkeypatch.setenv("SHOAL_TARGET", f"{empty},{HOST}:{free_port()}")
+    assert cli("PING").out == "PONG\n"
 
 
 def test_the_router_replaces_an_idle_connection_but_repeats_no_command(router, pair):

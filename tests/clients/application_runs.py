@@ -3,6 +3,7 @@
 Each program in applications/ takes a role as its argument, and prints one line for each event:
 
 - `produce` enqueues numbered jobs until its input ends, and prints `queued N` after each acknowledgment.
+  The input "h" holds it before its next job or burst. "." ends that, or a pause between bursts.
 - `work` runs jobs, and prints `done N`. Like a supervisor, the trial starts it again if it exits.
 - Both print `failed REASON` for an error that reaches the application.
 - `finish` starts after the last fault, and prints `finished 0` when no more jobs can be done. For a library
@@ -32,6 +33,8 @@ PASSWORD = "secret"
 JOBS_BETWEEN_KILLS = 20
 ARQ_FOLDER = Path(sys.prefix, "arq")
 """arq needs an older redis-py than the tests do, so both are installed here with `pip install --target`."""
+_HOLD = "h"
+_GO = "."
 _INTERPRETERS = {".py": sys.executable, ".mjs": "node", ".rb": "ruby"}
 
 
@@ -114,26 +117,34 @@ class Run:
         for _ in attempts():
             if condition():
                 return
-            for place, worker in enumerate(self._workers):
-                if worker.poll() is not None:
-                    self._workers[place] = self._start("work")
-                    self._all_workers.append((place, self._workers[place]))
-            if self._producer.poll():
-                break
-        raise AssertionError(f"{self.name}: waited in vain until {what}\n{''.join(self.other_output[-40:])}")
+            self.supervise()
+        raise self.failure(f"timed out waiting until {what}")
 
-    def wait_for_progress(self, before: Counter[str]) -> None:
-        """Wait until more jobs have been acknowledged, answered (in Celery), and run by each worker."""
+    def supervise(self) -> None:
+        """Restart the workers that have exited. Raises AssertionError if the producer has failed."""
+        for place, worker in enumerate(self._workers):
+            if worker.poll() is not None:
+                self._workers[place] = self._start("work")
+                self._all_workers.append((place, self._workers[place]))
+        if self._producer.poll():
+            raise self.failure("the producer has failed")
+
+    def failure(self, reason: str) -> AssertionError:
+        return AssertionError(f"{self.name}: {reason}\n{''.join(self.other_output[-40:])}")
+
+    def missing_progress(self, before: Counter[str]) -> Counter[str]:
+        """How many more jobs must be acknowledged, answered (in Celery), and run by each worker."""
         wanted = Counter(queued=JOBS_BETWEEN_KILLS)
         for place in range(len(self._workers)):
             wanted[f"done by worker {place}"] = JOBS_BETWEEN_KILLS // 2
         if self.name == "Celery":
             wanted["result"] = 2
-        self.wait(lambda: self.counts - before >= wanted, f"it reports {dict(wanted)}")
+        return wanted - (self.counts - before)
 
-    def ask_for_bursts(self, count: int) -> None:
+    def tell_producer(self, text: str) -> None:
+        self.supervise()
         assert self._producer.stdin is not None
-        self._producer.stdin.write("." * count)
+        self._producer.stdin.write(text)
         self._producer.stdin.flush()
 
     def wait_for_next_job(self, before: int) -> None:
@@ -196,14 +207,29 @@ class Run:
 
 
 def wait_for_progress(runs: Sequence[Run]) -> None:
-    for run, before in [(run, run.counts) for run in runs]:
-        run.wait_for_progress(before)
+    """Wait until every application has enqueued and run more jobs. All are producing afterwards.
+
+    One that is ahead is held meanwhile. On a busy machine, its load would delay the others without bound.
+    """
+    behind = {run: run.counts for run in runs}
+    for _ in attempts():
+        for run in runs:
+            run.supervise()
+            if run in behind and not run.missing_progress(behind[run]):
+                del behind[run]
+                run.tell_producer(_HOLD)
+        if not behind:
+            break
+    for run, before in behind.items():
+        raise run.failure(f"timed out waiting for {dict(run.missing_progress(before))}")
+    for run in runs:
+        run.tell_producer(_GO)
 
 
 def start_bursts(runs: Sequence[Run]) -> None:
     """Each sends several, so that the fastest is still at it when the slowest has begun."""
     before = {run: len(run.events["queued"]) for run in runs if run.application.has_bursts}
     for run in before:
-        run.ask_for_bursts(3)
+        run.tell_producer(_GO * 3)
     for run, count in before.items():
         run.wait_for_next_job(count)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import sys
 
 import pytest
 
@@ -46,9 +47,48 @@ def test_shoal_run_lists_the_refusals_and_keeps_the_status(tmp_path) -> None:
     script = "shoal cli GETDEL k; shoal cli EXPIRE k 5 NX; shoal cli EXPIRE other 5 NX; exit 3"
     status, _, errors = Place(tmp_path).call("shoal", "run", "--emulate", "redis:6.2", "sh", "-c", script)
     assert status == 3
-    assert errors.endswith(
-        "redis:6.2 refused EXPIRE NX, which needs Redis 7.0 or Valkey 7.2.\n    command: EXPIRE k 5 NX\n"
-    )
+    assert re.search(
+        r"redis:6.2 refused EXPIRE NX, which needs Redis 7.0 or Valkey 7.2.\n"
+        r"    command: EXPIRE k 5 NX\n    client: addr=\S+ and 1 more\n$",
+        errors,
+    ), errors
+
+
+CLUSTER_SUITE = """
+import asyncio, contextlib, os, redis, redis.asyncio
+
+URL = os.environ["REDIS_URL"]
+with contextlib.suppress(redis.RedisError):
+    redis.RedisCluster.from_url(URL, client_name="importer").expire("k", 5, nx=True)
+
+def test_sync():
+    with redis.RedisCluster.from_url(URL) as client, contextlib.suppress(redis.RedisError):
+        client.expiretime("k")
+
+async def remember():
+    async with redis.asyncio.RedisCluster.from_url(URL) as client:
+        with contextlib.suppress(redis.RedisError):
+            await client.httl("k", "f")
+
+def test_async():
+    asyncio.run(remember())
+"""
+
+
+def test_shoal_run_names_the_lines_of_pytest_even_for_what_a_cluster_client_never_sends(tmp_path) -> None:
+    (tmp_path / "test_app.py").write_text(CLUSTER_SUITE)
+    options = ("--emulate", "redis:6.2", "--primaries", "1", "--replicas", "0")
+    pytest_command = (sys.executable, "-m", "pytest", str(tmp_path / "test_app.py"))
+    status, output, errors = Place(tmp_path).call("shoal", "run", *options, "--", *pytest_command)
+    assert status == 0, output
+    assert errors.count(" refused ") == 3, errors
+    for expected in (
+        r"refused EXPIRE NX, .*\n.*\n +client: name=importer lib-name=redis-py",
+        r"refused EXPIRETIME, .*\n.*\n +line: test_app.py:10: .*\n +test: test_app.py::test_sync",
+        r"refused EXPIRETIME, .*\n +command: EXPIRETIME k\n",
+        r"refused HTTL, .*\n.*\n +line: test_app.py:15: await client.httl",
+    ):
+        assert re.search(expected, errors), errors
 
 
 @pytest.mark.parametrize("words", [("run", "--emulate", "redis:5", "true"), ("up", "--emulate", "redis")])

@@ -40,6 +40,8 @@ class Script:
     retries: bool = False
     if_closed: Failure | None = None
     """How a control run ends, in which the connection closes before the command."""
+    starts_over: bool = False
+    """Whether a retry begins with the first command."""
     name: str = "test"
     injected: list[int] = field(default_factory=list)
     progress: list[str] = field(default_factory=list)
@@ -50,7 +52,8 @@ class Script:
             self.injected.append(injection.number)
             target = steps[injection.number - 1]
             hit = replace(target, command=target.command._replace(fault="rule"))
-            rest = steps[injection.number - 1 :] if self.retries else []
+            first = 0 if self.starts_over else injection.number - 1
+            rest = [replace(each) for each in steps[first:]] if self.retries else []
             steps = [*steps[: injection.number - 1], hit, *rest]
         failure = None if injection is None else self.ending(injection)
         if injection is not None and injection.options.get("kind") == "close":
@@ -133,13 +136,72 @@ def test_a_test_that_also_fails_without_the_duplicate_has_only_missed_the_delay_
     assert script.explore().verdict is Verdict.INCONCLUSIVE
 
 
-def test_a_propagated_error_settles_its_line_only_for_the_same_callers_client_and_stakes():
+@pytest.mark.parametrize(
+    ("other", "is_ignored"), [("GET k", True), ("XAUTOCLAIM jobs", False), ("XREADGROUP jobs 0", False)]
+)
+def test_a_waiting_consumer_is_told_if_nobody_asks_for_pending_entries(other, is_ignored):
+    steps = [step(other), step("XREADGROUP jobs >", delivery=Delivery.CLAIM)]
+    result = Script(steps, lambda fault: HANGS if fault.number == 2 else None).explore()
+    assert result.verdict is Verdict.WAITING
+    assert ("No client has asked" in result.outcomes[-1].report) is is_ignored
+
+
+def test_a_worker_that_polls_again_has_lost_its_job():
+    steps = [step("SET heartbeat now"), step("RPOP jobs", delivery=Delivery.POP)]
+    script = Script(steps, lambda fault: FAILS if fault.number == 2 else None, True, starts_over=True)
+    assert script.explore().verdict is Verdict.LOST_ELEMENT
+
+
+def test_the_delay_of_a_retry_does_not_excuse_a_lost_job():
+    script = Script([step("RPOP jobs", delivery=Delivery.POP)], lambda fault: FAILS, True, if_closed=FAILS)
+    assert script.explore().verdict is Verdict.LOST_ELEMENT
+
+
+def test_a_lost_getdel_is_not_advised_to_move_an_element():
+    (finding,) = Script([step("GETDEL result")], lambda fault: FAILS, retries=True).explore().findings
+    assert "the retry found nothing" in finding.report
+
+
+def test_a_call_that_starts_over_is_blamed_for_its_earlier_write():
+    steps = [step("DECR stock"), step("SET order ok")]
+    script = Script(steps, lambda fault: FAILS if fault.number == 2 else None, True, FAILS, starts_over=True)
+    (finding,) = script.explore().findings
+    assert "earlier writes of the call ran again" in finding.report
+
+
+def test_a_finding_is_not_confirmed_by_a_fault_that_hits_another_command():
+    class Shifting(Script):
+        def run(self, injection: Injection | None) -> Run:
+            if injection is not None and len(self.injected) >= 2:  # after the fault and its control run
+                injection = injection._replace(number=2)
+            return super().run(injection)
+
+    result = Shifting([step("INCR k"), step("DECR k")], lambda fault: FAILS, retries=True).explore()
+    assert [each.report.splitlines()[0] for each in result.findings] == ["Lost reply: DECR k"]
+
+
+@pytest.mark.parametrize(
+    ("other", "verdict"), [("DECR INCR INCR", Verdict.NOTHING_TO_TRY), ("INCR", Verdict.UNSTABLE)]
+)
+def test_runs_differ_by_their_writes_but_not_by_the_order_or_number_of_those(other, verdict):
+    runs = [Run([step(f"{name} k") for name in names.split()]) for names in ("INCR DECR", other)]
+    assert (
+        Exploration(Script([], lambda fault: None), *runs, History(Baseline(None))).result.verdict is verdict
+    )
+
+
+def test_empty_polls_do_not_push_the_pop_of_a_message_over_the_limit():
+    steps = [*(step("RPOP jobs") for _ in range(30)), step("RPOP jobs", delivery=Delivery.POP)]
+    assert Script(steps, lambda fault: RAISES).explore().verdict is Verdict.LOST_ELEMENT
+
+
+def test_a_propagated_error_settles_its_line_only_for_the_same_route_client_and_stakes():
     history = History(Baseline(None))
     Script([step("LPOP jobs")], lambda fault: RAISES).explore(history)
     later = Script(
         [
             step("LPOP jobs"),
-            step("LPOP jobs", SITE._replace(callers=(SITE.sender._replace(number=2),))),
+            step("LPOP jobs", SITE._replace(route=1)),
             step("LPOP jobs", SITE._replace(client="retries")),
             step("LPOP jobs", delivery=Delivery.CLAIM),
         ],
@@ -168,9 +230,21 @@ def test_a_weak_test_settles_only_an_idempotent_write(line, verdict):
 
 
 def test_a_loop_with_equal_verdicts_gets_its_first_three_faults_and_its_last():
-    script = Script([step("INCR k") for _ in range(10)], lambda fault: None, retries=True)
-    script.explore()
-    assert script.injected == [1, 2, 3, 10]
+    script = Script([step("INCR k") for _ in range(50)], lambda fault: None, retries=True)
+    assert script.explore().skipped == {Skipped.SIMILAR: 46}
+    assert script.injected == [1, 2, 3, 50]
+
+
+@pytest.mark.parametrize(("polls", "verdict"), [(5, Verdict.SURVIVED), (0, Verdict.UNSTABLE)])
+def test_a_loop_may_end_before_its_last_fault_if_others_were_tried(polls, verdict):
+    class Shorter(Script):
+        def run(self, injection: Injection | None) -> Run:
+            if injection is not None and injection.number > polls:
+                return Run(self.steps[:5])
+            return super().run(injection)
+
+    script = Shorter([step("RPOP jobs") for _ in range(9)], lambda fault: None, retries=True)
+    assert script.explore().verdict is verdict
 
 
 def test_each_test_with_a_key_of_its_own_is_not_another_finding():

@@ -313,13 +313,15 @@ def test_queues_tasks_and_mocks_get_their_verdicts_also_in_an_interrupted_sessio
     output = run_suite(tmp_path, "queue_tests.py", "--shoal-explore", pytest.ExitCode.INTERRUPTED)
     assert set(re.findall(r"queue_bugs.py:\d+: \w+: (.*) after .*::test_(\w+)@", output)) == {
         ("lost element", "waiting_worker"),
+        ("lost element", "more_polls_in_each_run"),
+        ("wrong result", "retrying_framework"),
         ("still waiting", "redelivery"),
         ("wrong result", "own_lock"),
         ("crash", "task"),
         ("no recovery", "dead_thread"),
         ("wrong result", "interrupted"),
     }, output
-    assert "6 failed, 11 passed" in output, output
+    assert "8 failed, 12 passed" in output, output
     assert re.findall(r"::test_(\w+): not fully", output) == ["mock_that_stops_exploring", "interrupted"]
     assert "these results are partial" in output
     assert int(re.findall(r"did not end within (\d+) seconds", output)[0]) < 1e6

@@ -13,6 +13,8 @@ from redis.retry import Retry
 import shoal
 from shoal.cli.errors import ConnectionLostError
 from shoal.cli.exploring.observation import observing
+from shoal.cli.exploring.runs import Injection
+from shoal.cli.exploring.saved_keys import SavedKeys
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.blocking import BlockingClient
 from tests.patience import DEADLINE_SECONDS
@@ -373,6 +375,10 @@ MOVE = "EVAL return(redis.call('SADD',KEYS[2],redis.call('LPOP',KEYS[1]))) 2 lis
         ("XREADGROUP GROUP all me STREAMS stream >; XACK stream all 1-1", "acknowledgment"),
         ("XACK stream all 1-1", ""),
         (MOVE, "claim"),
+        ("EVAL return(redis.call('LPOP',KEYS[1])) 1 list", "pop"),
+        ("EVAL return(redis.call('LPOP',KEYS[1]))or'empty' 1 none", ""),
+        ("EVAL return(#redis.call('LPOP',KEYS[1],9)) 1 list", ""),
+        ("EVAL return(redis.call('ZREM',KEYS[1],1)+redis.call('LPUSH',KEYS[2],1)) 2 none list", ""),
     ],
 )
 def test_a_record_says_what_a_command_has_taken(server, lines, delivery):
@@ -382,3 +388,32 @@ def test_a_record_says_what_a_command_has_taken(server, lines, delivery):
     with observing(None) as observation:
         port(lines)
     assert [each.delivery for each in observation.commands if not each.is_in_script][-1] == delivery
+
+
+def test_a_selector_counts_only_the_commands_with_its_words_and_its_delivery(server):
+    server.reset()
+    port = Port(server, server.port)
+    selector = {"words": ["RPOP", "jobs"], "delivery": "pop", "skip": 1}
+    with observing(Injection("lost-reply", 1, {}, selector)) as observation:
+        lines = "RPOP jobs; LPUSH jobs a b c; LPUSH other d; RPOP other; RPOP jobs; RPOP jobs; RPOP jobs"
+        assert port(lines)[1:] == ["3", "1", "d", "a"]
+    assert [bool(each.fault) for each in observation.commands] == [*[False] * 5, True]
+    assert port("LLEN jobs") == ["1"]
+
+
+def test_saved_keys_are_copied_and_restored_only_after_a_write_or_with_a_ttl(server):
+    server.reset()
+    port = Port(server, server.port)
+    port("SET k 1")
+    SavedKeys()
+    with server.client() as client:
+        client.config_resetstat()
+        saved = SavedKeys()
+        saved.restore()
+        assert not client.info("commandstats").keys() & {"cmdstat_dump", "cmdstat_restore"}
+        client.incr("k")
+        saved.restore()
+        assert client.get("k") == b"1"
+        client.expire("k", 1000)
+        SavedKeys().restore()
+        assert client.info("commandstats")["cmdstat_restore"]["calls"] == 2

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import json
 import socket
+import time
 from base64 import b64decode
 from contextlib import closing
 from http.client import HTTPConnection
-from itertools import product
+from itertools import count, product
+from types import SimpleNamespace
 from urllib.parse import urlsplit
 
 import pytest
@@ -18,6 +20,7 @@ from tests.cli.conftest import shoal
 from tests.observing.staged import Stage, serving
 from tests.observing.tools import CHROMEDRIVER, CHROMIUM, PATIENT, chromium, dashboard, emulate, skewed_load
 from tests.optional import import_or_skip
+from tests.patience import DEADLINE_SECONDS
 from tests.peers import needs
 from tests.ports import HOST
 from tests.processes.nodes import wait_until
@@ -49,13 +52,16 @@ class Page:
         ActionChains(self.browser).send_keys(*keys).perform()
 
     def save(self, path) -> None:
-        shot = self.browser.execute_cdp_cmd("Page.captureScreenshot", {"captureBeyondViewport": True})
+        options = {"captureBeyondViewport": True, "optimizeForSpeed": True}
+        shot = self.browser.execute_cdp_cmd("Page.captureScreenshot", options)
         path.write_bytes(b64decode(shot["data"]))
 
 
 @pytest.fixture(scope="module")
 def cluster():
-    with Cluster(password="secret", config=PATIENT) as cluster:
+    """The tests that do not need it come first, so that its nodes do not idle beside them."""
+    config = {**PATIENT, "busy-reply-threshold": int(DEADLINE_SECONDS * 1000)}  # some tests run a slow script
+    with Cluster(password="secret", config=config) as cluster:
         yield cluster
 
 
@@ -85,7 +91,7 @@ def page(browser, url):
 
 
 def call(node, *command):
-    with node.client() as client:
+    with node.client(socket_timeout=DEADLINE_SECONDS) as client:
         return client.execute_command(*command)
 
 
@@ -105,6 +111,41 @@ def test_each_primary_is_listed_with_its_whole_databases(browser):
         assert page.text("#route") == f"In db1: Slot 8192 → {HOST}:{home}In db0: Slot 3300 → {HOST}:{owner}"
         browser.get("about:blank")  # or its failing requests would show in the log of the next test
         assert browser.get_log("browser") == []
+
+
+def test_a_lost_shard_stands_out_among_100_nodes(browser, tmp_path, monkeypatch):
+    # One second for each round, however slow the browser is. A chart interrupts its line at a longer gap.
+    monkeypatch.setattr("shoal.cli.live.monitor.time", SimpleNamespace(time=count(time.time()).__next__))
+    stage, page = Stage(shards=50), Page(browser)
+    stage.play()
+    stage.fail(33)
+    stage.fail(83)
+    stage.fields["cluster_state"] = "fail"
+    with serving(stage.monitor) as url:
+        emulate(browser, 1280)
+        browser.get(url)
+        page.wait_for("#state", "healthy")
+        stage.play(2)
+        page.wait_for("#state", "down")
+        points = "document.querySelector('.line').getAttribute('d').split('L').length"
+        wait_until(lambda: page.evaluate(points) == 3, "the chart has both new rounds")
+        page.save(tmp_path / "100-nodes.png")
+        addresses = "[...nodes.querySelectorAll('button')].map(button => button.textContent)"
+        assert page.evaluate(addresses)[:2] == [str(stage.address(33)), str(stage.address(83))]
+        assert page.evaluate("[...arcs.children].findIndex(arc => arc.matches('.lost'))") == 33
+        assert (
+            page.evaluate("new Set([...arcs.children].map(arc => getComputedStyle(arc).stroke)).size") == 50
+        )
+        assert f"49,000** without {stage.address(33)}" in page.text("#totals")
+        assert page.text("[data-chart='Commands/s'] .values") == "60k30k0"
+        assert page.requests().count(f"{url}history") == 1
+        ActionChains(browser).move_to_element(browser.find_element("css selector", "figure svg")).perform()
+        page.wait_for("[data-chart='Memory'] b", "4.5 GB")  # the oldest sample is the nearest
+        assert page.text("#moment").startswith("at ")
+        browser.find_element("id", "node-filter").send_keys("replica :707")
+        assert page.evaluate(addresses) == [str(stage.address(index)) for index in range(70, 80)]
+        browser.get("about:blank")
+    assert browser.get_log("browser") == []
 
 
 def test_traffic_shows_at_both_widths_and_in_both_schemes(cluster, page, tmp_path):
@@ -176,38 +217,6 @@ def test_the_keyboard_finds_keys_sorts_and_opens_details(cluster, page, tmp_path
     updated = page.text("#updated")
     wait_until(lambda: page.text("#updated") != updated, "the next update")
     assert page.evaluate("document.activeElement.textContent") == f"{HOST}:{order[0].port}"
-
-
-def test_a_lost_shard_stands_out_among_100_nodes(browser, tmp_path):
-    stage, page = Stage(shards=50), Page(browser)
-    stage.play()
-    stage.fail(33)
-    stage.fail(83)
-    stage.fields["cluster_state"] = "fail"
-    with serving(stage.monitor) as url:
-        emulate(browser, 1280)
-        browser.get(url)
-        page.wait_for("#state", "healthy")
-        stage.play(2)
-        page.wait_for("#state", "down")
-        page.save(tmp_path / "100-nodes.png")
-        addresses = "[...nodes.querySelectorAll('button')].map(button => button.textContent)"
-        assert page.evaluate(addresses)[:2] == [str(stage.address(33)), str(stage.address(83))]
-        assert page.evaluate("[...arcs.children].findIndex(arc => arc.matches('.lost'))") == 33
-        assert (
-            page.evaluate("new Set([...arcs.children].map(arc => getComputedStyle(arc).stroke)).size") == 50
-        )
-        assert f"49,000** without {stage.address(33)}" in page.text("#totals")
-        assert page.text("[data-chart='Commands/s'] .values") == "60k30k0"
-        assert page.evaluate("document.querySelector('.line').getAttribute('d').split('L').length") == 3
-        assert page.requests().count(f"{url}history") == 1
-        ActionChains(browser).move_to_element(browser.find_element("css selector", "figure svg")).perform()
-        page.wait_for("[data-chart='Memory'] b", "4.5 GB")  # the oldest sample is the nearest
-        assert page.text("#moment").startswith("at ")
-        browser.find_element("id", "node-filter").send_keys("replica :707")
-        assert page.evaluate(addresses) == [str(stage.address(index)) for index in range(70, 80)]
-        browser.get("about:blank")
-    assert browser.get_log("browser") == []
 
 
 @pytest.mark.parametrize(

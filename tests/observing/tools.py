@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any
 from shoal import Cluster
 from tests.cli.conftest import shoal, shoal_command
 from tests.optional import import_or_skip
-from tests.patience import attempts
+from tests.patience import DEADLINE_SECONDS, attempts
 
 if TYPE_CHECKING:
     from selenium.webdriver import Chrome
@@ -25,7 +25,11 @@ CHROMIUM, CHROMEDRIVER = (Path(shutil.which(name) or name) for name in ("chromiu
 PATIENT = {"cluster-node-timeout": 120_000}
 _FLAGS = (
     "--headless --disable-gpu --disable-quic --no-first-run --disable-background-networking "
-    "--disable-component-update --disable-sync --disable-dev-shm-usage --no-proxy-server --hide-scrollbars"
+    "--disable-component-update --disable-sync --disable-dev-shm-usage --no-proxy-server --hide-scrollbars "
+    # No page needs these parts, which take a third of the browser's CPU time at its start.
+    "--disable-software-rasterizer --disable-extensions --disable-component-extensions-with-background-pages "
+    "--disable-features=WebUIOmniboxPopup,WebUIOmniboxAimPopup,PreloadTopChromeWebUI,"
+    "SpareRendererForSitePerProcess"
 )
 
 
@@ -71,7 +75,7 @@ def skewed_load(cluster: Cluster, hot_key: str) -> Iterator[None]:
     done, rng = threading.Event(), Random(1)
 
     def send() -> None:
-        with cluster.client() as client:
+        with cluster.client(socket_timeout=DEADLINE_SECONDS) as client:
             while not done.wait(0.2):
                 batch = client.pipeline()
                 for _ in range(100):

@@ -20,7 +20,7 @@ import hiredis
 
 from shoal.cluster.slots import key_slot
 from shoal.node.resp.writer import encode_command
-from tests.patience import DEADLINE_SECONDS
+from tests.patience import attempts
 from tests.processes.history import History
 
 RETRYABLE = {"MOVED", "ASK", "TRYAGAIN", "CLUSTERDOWN"}
@@ -97,11 +97,17 @@ class ClusterLoad:
         self.round(self.random.sample(list(self.history.attempted), BATCH))
 
     def retry_pending(self, at_most: int = 0) -> None:
-        """Retry until no more than `at_most` operations are pending. Fails after the deadline."""
-        end = time.monotonic() + DEADLINE_SECONDS
-        while len(self.pending) > at_most:
-            assert time.monotonic() < end, f"{len(self.pending)} operations are still not done: {self.errors}"
+        """Retry until no more than `at_most` operations are pending. Fails after the deadline.
+
+        The retries back off, because during an outage each round adds its failed reads to the pending ones.
+        """
+        if len(self.pending) <= at_most:
+            return
+        for _ in attempts():
             self.round([])
+            if len(self.pending) <= at_most:
+                return
+        raise AssertionError(f"{len(self.pending)} operations are still not done: {self.errors}")
 
     def read_all(self) -> None:
         """Read every acknowledged key. The history records violations."""

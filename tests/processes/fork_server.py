@@ -2,6 +2,9 @@
 
 A request is followed by three file descriptors, the standard streams. The reply is the child's pid, and later
 its exit status.
+
+With a third argument, this process is a template instead: for each connection that it receives, it forks a
+process that serves such requests.
 """
 
 from __future__ import annotations
@@ -10,6 +13,7 @@ import gc
 import os
 import sys
 from collections.abc import Callable
+from contextlib import suppress
 from importlib import import_module
 from multiprocessing.connection import Connection
 from multiprocessing.reduction import recv_handle
@@ -40,6 +44,21 @@ def load_tool() -> Main:
         import_module(f"shoal.cli.{name}")
     gc.freeze()  # a collection would write to every object, and so copy all pages
     return script
+
+
+def serve_as_template(connection: Connection) -> Connection:
+    """Fork for each connection that arrives. Returns only in a child, with that connection."""
+    with suppress(EOFError):
+        while True:
+            fd = recv_handle(connection)
+            if os.fork() == 0:
+                connection.close()
+                return Connection(fd)
+            os.close(fd)
+    with suppress(ChildProcessError):
+        while True:
+            os.wait()
+    os._exit(0)
 
 
 def serve(name: str, main: Main, connection: Connection) -> None:
@@ -73,5 +92,7 @@ def become(argv: list[str], directory: str, environment: dict[str, str], streams
 
 
 if __name__ == "__main__":
-    _, name, fd = sys.argv
-    serve(name, {"shoal-server": load_node, "shoal": load_tool}[name](), Connection(int(fd)))
+    _, name, fd, *is_template = sys.argv
+    main = {"shoal-server": load_node, "shoal": load_tool}[name]()
+    connection = Connection(int(fd))
+    serve(name, main, serve_as_template(connection) if is_template else connection)

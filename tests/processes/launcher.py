@@ -4,7 +4,8 @@ Imports are most of their startup time, and the tests start over a thousand node
 process of its own that runs the real `main`.
 
 A child inherits its parent's hash seed, and equal seeds could hide a dependence on set order. So each parent
-has only one child at a time, and the parents take turns.
+has only one child at a time, and the parents take turns. Only the nodes of an earlier release share a seed,
+because their code is not under test.
 """
 
 from __future__ import annotations
@@ -17,6 +18,7 @@ from collections import deque
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from multiprocessing import Pipe
+from multiprocessing.connection import Connection
 from multiprocessing.reduction import send_handle
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -32,17 +34,14 @@ _NAMES = {SHOAL: "shoal-server", TOOL: "shoal"}
 
 
 class Parent:
-    """A running `fork_server.py`."""
+    """A running `fork_server.py`. `process` is that program, or the template from which it was forked."""
 
-    def __init__(self, program: tuple[str, ...]) -> None:
+    def __init__(
+        self, program: tuple[str, ...], connection: Connection, process: subprocess.Popen[bytes]
+    ) -> None:
         self.program = program
-        self.connection, remote = Pipe()
-        with remote:
-            fd = remote.fileno()
-            command = [*FORK_SERVER, _NAMES[program], str(fd)]
-            self._process = subprocess.Popen(
-                command, env=_parents_environment, stdin=subprocess.DEVNULL, pass_fds=[fd]
-            )
+        self.connection = connection
+        self._process = process
 
     def fork(
         self, arguments: Sequence[str], directory: Path, environment: dict[str, str], streams: Sequence[int]
@@ -57,6 +56,36 @@ class Parent:
     def close(self) -> None:
         self.connection.close()
         self._process.wait()
+
+
+class Template:
+    """A `fork_server.py` that has imported an earlier release, and forks the parents of its nodes."""
+
+    def __init__(self, program: tuple[str, ...], variables: Mapping[str, str]) -> None:
+        self.program = program
+        self._variables = variables
+        self._parents: list[Parent] = []
+        environment = {**os.environ, **variables}
+        self._connection, self._process = _start_fork_server(_NAMES[SHOAL], environment, "template")
+
+    def start_node(self, arguments: Sequence[str], directory: Path, streams: Sequence[int]) -> ForkedProcess:
+        idle = _idle_parents[self.program]
+        parent = idle.popleft() if idle else self._fork_parent()
+        environment = {**os.environ, **self._variables}
+        return ForkedProcess(parent, parent.fork(arguments, directory, environment, streams))
+
+    def _fork_parent(self) -> Parent:
+        connection, remote = Pipe()
+        with remote:
+            send_handle(self._connection, remote.fileno(), self._process.pid)
+        self._parents.append(Parent(self.program, connection, self._process))
+        return self._parents[-1]
+
+    def close(self) -> None:
+        for parent in self._parents:
+            parent.connection.close()
+        self._connection.close()
+        self._process.wait(DEADLINE_SECONDS)
 
 
 class ForkedProcess:
@@ -95,6 +124,7 @@ Process = subprocess.Popen[bytes] | ForkedProcess
 _idle_parents: dict[tuple[str, ...], deque[Parent]] = {program: deque() for program in _NAMES}
 _parents_environment: dict[str, str] | None = None
 """None outside `forking()`."""
+_templates: list[Template] = []
 _spawned: list[Process] = []
 """Nobody waits for the nodes of `shoal up --detach`, but their parents are needed again."""
 
@@ -151,18 +181,49 @@ def _launch(
     streams: Sequence[int],
     variables: Mapping[str, str] | None = None,
 ) -> Process:
+    for template in _templates:
+        if tuple(command[: len(template.program)]) == template.program and not variables:
+            return template.start_node(command[len(template.program) :], directory, streams)
     environment = {**os.environ, **(variables or {})}
     program, arguments = tuple(command[: len(SHOAL)]), command[len(SHOAL) :]
     if program in _NAMES and _parents_suit(environment):
         _spawned[:] = [node for node in _spawned if node.poll() is None]
         # Skip the parent that became idle last, so that a restart changes the seed.
         idle = _idle_parents[program]
-        parent = idle.popleft() if len(idle) > 1 else Parent(program)
+        if len(idle) > 1:
+            parent = idle.popleft()
+        else:
+            parent = Parent(program, *_start_fork_server(_NAMES[program], _parents_environment))
         return ForkedProcess(parent, parent.fork(arguments, directory, environment, streams))
     stdin, stdout, stderr = streams
     return subprocess.Popen(
         command, cwd=directory, env=environment, stdin=stdin, stdout=stdout, stderr=stderr
     )
+
+
+def _start_fork_server(
+    name: str, environment: Mapping[str, str] | None, *options: str
+) -> tuple[Connection, subprocess.Popen[bytes]]:
+    connection, remote = Pipe()
+    with remote:
+        fd = remote.fileno()
+        command = [*FORK_SERVER, name, str(fd), *options]
+        return connection, subprocess.Popen(command, env=environment, stdin=subprocess.DEVNULL, pass_fds=[fd])
+
+
+@contextmanager
+def forking_release(program: tuple[str, ...]) -> Iterator[None]:
+    """Within the block, fork the nodes of an earlier release. `program` comes from `unpack_server`."""
+    _env, *assignments = program[: -len(SHOAL)]
+    template = Template(program, dict(each.split("=", 1) for each in assignments))
+    _templates.append(template)
+    _idle_parents[program] = deque()
+    try:
+        yield
+    finally:
+        _templates.remove(template)
+        del _idle_parents[program]
+        template.close()
 
 
 @contextmanager

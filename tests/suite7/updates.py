@@ -10,6 +10,9 @@ from __future__ import annotations
 import re
 from pathlib import Path
 
+from shoal.node import builtin_commands
+from shoal.node.server.config.config import DIRECTIVES
+
 LISTPACKS = """
 rename assert_encoding assert_exact_encoding
 proc assert_encoding {expected key} {
@@ -21,10 +24,14 @@ proc assert_encoding {expected key} {
 """
 """Redis 7.0 has no listpacks for lists and sets."""
 
-NEWER_IMMUTABLE_DIRECTIVES = (
-    "cluster-databases hash-seed mptcp rdma-completion-vector rdma-rx-size repl-mptcp unixsocketgroup"
-    " metrics-bind metrics-port"
-)
+
+def _newer_immutable_directives() -> str:
+    """The suite sets each directive to its value, except for the immutable ones that it knows."""
+    builtin_commands.load()  # modules have directives too
+    newer = {name: each for name, each in DIRECTIVES.items() if each.origin != "redis 7.0"}
+    return " ".join(name for name, directive in newer.items() if not directive.mutable)
+
+
 _DENIALS = {
     "*NOPERM*keys*": "*NOPERM*key*",
     "*NOPERM*channels*": "*NOPERM*channel*",
@@ -37,7 +44,7 @@ REPLACEMENTS = {
     "unit/type/stream-cgroups": {"[llength $reply] 18": "[llength $reply] 30"},  # XINFO STREAM FULL
     "unit/introspection": {
         "multi=-1 qbuf=": "multi=-1 *qbuf=",
-        "set skip_configs {": "set skip_configs {" + NEWER_IMMUTABLE_DIRECTIVES,
+        "set skip_configs {": "set skip_configs {" + _newer_immutable_directives(),
     },
 }
 

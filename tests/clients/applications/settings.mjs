@@ -17,9 +17,10 @@ export function tolerate(error) {
 
 export async function produce(enqueue) {
   let isOver = false;
-  process.stdin.on("end", () => (isOver = true)).resume();
+  let isHeld = false;
+  process.stdin.on("end", () => (isOver = true)).on("data", (orders) => (isHeld = String(orders).endsWith("h")));
   for (let number = 1; !isOver; number++) {
-    await enqueue(number).then(() => report("queued", number), tolerate);
+    if (!isHeld) await enqueue(number).then(() => report("queued", number), tolerate);
     await sleep(1000 * process.env.PAUSE_SECONDS);
   }
   exit();

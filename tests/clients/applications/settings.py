@@ -19,8 +19,13 @@ def report(event, number):
 
 
 def pause():
-    """A byte of input ends the pause. Returns False at the end of the input."""
-    return not select.select([0], [], [], float(os.environ["PAUSE_SECONDS"]))[0] or bool(os.read(0, 1))
+    """The input "." ends the pause, and "h" extends it until then. Returns False at the end of the input."""
+    readable, _, _ = select.select([0], [], [], float(os.environ["PAUSE_SECONDS"]))
+    if not readable:
+        return True
+    while (order := os.read(0, 1)) == b"h":
+        pass
+    return bool(order)
 
 
 def produce(enqueue, errors=LOST_CONNECTION, burst=1):

@@ -18,11 +18,19 @@ class Job
   def perform(number) = $stdout.write("done #{number}\n")
 end
 
+# The input "." ends the pause, and "h" extends it until then. Returns false at the end of the input.
+def pause
+  return true unless IO.select([$stdin], nil, nil, ENV.fetch("PAUSE_SECONDS").to_f)
+  order = $stdin.getc
+  order = $stdin.getc while order == "h"
+  !order.nil?
+end
+
 if Sidekiq.server?
   # Sidekiq has loaded this file for its jobs.
 elsif ARGV[0] == "produce"
   (1..).each_slice(BURST) do |numbers|
-    break if IO.select([$stdin], nil, nil, ENV.fetch("PAUSE_SECONDS").to_f) && $stdin.read_nonblock(1, exception: false).nil?
+    break unless pause
     next if Sidekiq.redis { |stored| stored.llen("queue:default") } > BURST
     Sidekiq::Client.push_bulk("class" => Job, "args" => numbers.map { |number| [number] })
     numbers.each { |number| puts "queued #{number}" }

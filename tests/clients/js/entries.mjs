@@ -1,16 +1,15 @@
 // Runs one application on several entries, and prints what each of its instances sees of the others.
+// Each application imports only its own libraries, because loading them is most of its CPU time.
 import { once } from "node:events";
 import { createServer } from "node:http";
-import { createAdapter, createShardedAdapter } from "@socket.io/redis-adapter";
-import { Queue, Worker } from "bullmq";
-import Redis from "ioredis";
-import { createClient } from "redis";
-import { Server } from "socket.io";
-import { io as connect } from "socket.io-client";
 
 const [application, ...urls] = process.argv.slice(2);
 
-async function countSockets(adapter) {
+async function countSockets(adapterName) {
+  const { [adapterName]: adapter } = await import("@socket.io/redis-adapter");
+  const { createClient } = await import("redis");
+  const { Server } = await import("socket.io");
+  const { io: connect } = await import("socket.io-client");
   const servers = [];
   for (const url of urls) {
     const publisher = await createClient({ url }).connect();
@@ -27,14 +26,16 @@ async function countSockets(adapter) {
 }
 
 async function countWorkers() {
+  const { Queue, Worker } = await import("bullmq");
+  const { default: Redis } = await import("ioredis");
   const options = urls.map((url) => ({ connection: new Redis(url, { maxRetriesPerRequest: null }) }));
   await Promise.all(options.map((each) => new Worker("jobs", async () => {}, each).waitUntilReady()));
   return Promise.all(options.map(async (each) => (await new Queue("jobs", each).getWorkers()).length));
 }
 
 const applications = {
-  "socket.io": () => countSockets(createAdapter),
-  "sharded socket.io": () => countSockets(createShardedAdapter),
+  "socket.io": () => countSockets("createAdapter"),
+  "sharded socket.io": () => countSockets("createShardedAdapter"),
   BullMQ: countWorkers,
 };
 process.stdout.write(JSON.stringify(await applications[application]()), () => process.exit());

@@ -20,6 +20,14 @@ def work(client, done):
         done.append(None)
 
 
+def poll(client):
+    return client.rpop("polled")
+
+
+def charge(client):
+    client.decr("credit")
+
+
 def receive(client):
     """Reclaims a message after an hour."""
     for _ in range(POLLS):

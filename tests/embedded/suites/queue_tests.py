@@ -1,6 +1,7 @@
 """Tests of queue_bugs.py, with workers, tasks and mocks."""
 
 import asyncio
+import itertools
 import signal
 import threading
 from unittest.mock import Mock
@@ -8,6 +9,8 @@ from unittest.mock import Mock
 import pytest
 import queue_bugs as app
 import redis.asyncio
+
+RUNS = itertools.count()
 
 
 @pytest.fixture
@@ -25,6 +28,29 @@ def test_waiting_worker(client, shoal_redis):
     shoal_redis.lpush("jobs", "mail")
     worker.join()
     assert done == [b"mail"]
+
+
+def test_more_polls_in_each_run(client, shoal_redis):
+    for _ in range(next(RUNS)):
+        app.poll(client)
+    shoal_redis.lpush("polled", "mail")
+    assert app.poll(client) == b"mail"
+
+
+def with_retry(task, client):
+    try:
+        task(client)
+    except redis.ConnectionError:
+        task(client)
+
+
+def test_unit(client):
+    app.charge(client)
+
+
+def test_retrying_framework(client):
+    with_retry(app.charge, client)
+    assert client.get("credit") == b"-1"
 
 
 def test_redelivery(shoal_redis):

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from contextlib import ExitStack
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 import pytest
@@ -13,23 +13,26 @@ from shoal.cluster.state.fencing_table import FencingTable, parse_fencing_table
 from shoal.cluster.voters.compaction import MAX_MIGRATIONS
 from tests.processes.cluster.write_load import DURABLE, connect, writing
 from tests.processes.fleet import has_layout, is_formed, migrate_slots, owner_of, running_fleet
-from tests.processes.nodes import SHOAL, Node, form_cluster, running_node, wait_until
+from tests.processes.launcher import forking_release
+from tests.processes.nodes import SHOAL, Node, form_cluster, wait_until
 from tests.processes.releases import unpack_server
 
 pytestmark = pytest.mark.processes
 
 
-def install(commit: str, home: Path) -> tuple[str, ...]:
-    """Return the command of a release whose bytecode is cached. Else all nodes would compile it at once."""
+@contextmanager
+def installed(commit: str, home: Path) -> Iterator[tuple[str, ...]]:
+    """Yield the command of a release. It is compiled and imported once, for all its nodes."""
     command = unpack_server(commit, home)
-    with running_node(home / "first start", "--cluster-enabled", "yes", command=command):
-        return command
+    with forking_release(command):
+        yield command
 
 
 @pytest.fixture(scope="module")
-def released(tmp_path_factory: pytest.TempPathFactory) -> tuple[str, ...]:
+def released(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[str, ...]]:
     """The command of 0.4."""
-    return install("81a858dc", tmp_path_factory.mktemp("release"))
+    with installed("81a858dc", tmp_path_factory.mktemp("release")) as command:
+        yield command
 
 
 def keepers(nodes: Sequence[Node]) -> set[str]:
@@ -63,8 +66,10 @@ def restart(node: Node, command: tuple[str, ...]) -> None:
 
 
 def test_an_upgrade_loses_no_write_and_then_a_spare_replaces_a_lost_node(tmp_path):
-    released = install("8cb61e9f", tmp_path)
-    with running_fleet(tmp_path, 3, 1, *DURABLE, spares=1, command=released) as nodes:
+    with (
+        installed("8cb61e9f", tmp_path) as released,
+        running_fleet(tmp_path, 3, 1, *DURABLE, spares=1, command=released) as nodes,
+    ):
         assert "cluster_keepers" not in nodes[0].cluster_info()
         wait_until(lambda: has_layout(nodes, 3), "the nodes form a cluster")
         with writing(nodes) as acknowledged:
@@ -144,9 +149,8 @@ def test_a_cluster_of_0_4_without_a_layout_or_files_keeps_its_keys_by_the_steps_
 
 
 def test_a_default_cluster_of_0_5_is_upgraded_under_writes_without_a_forced_command(tmp_path):
-    released = install("048b64a0", tmp_path)
     directives = ("--cluster-enabled", "yes", "--save", "3600 1", "--repl-diskless-sync-delay", "0")
-    nodes = [Node(tmp_path / str(number), directives=directives, command=released) for number in range(6)]
+    nodes = [Node(tmp_path / str(number), directives=directives) for number in range(6)]
 
     def upgrade(node: Node) -> None:
         wait_until(lambda: node.info()["role"] == "slave" and is_formed(nodes), "it is a replica")
@@ -155,10 +159,12 @@ def test_a_default_cluster_of_0_5_is_upgraded_under_writes_without_a_forced_comm
         count = len(acknowledged)
         wait_until(lambda: len(acknowledged) > count + 20, "the writes go on")
 
-    with ExitStack() as stack:
+    with installed("048b64a0", tmp_path) as released, ExitStack() as stack:
         for node in nodes:
+            node.command = released
             stack.callback(node.kill)
             node.start()
+        assert {node.info()["shoal_version"] for node in nodes} == {"0.5.0"}
         form_cluster(nodes, 3)
         with writing(nodes) as acknowledged:
             for replica in nodes[3:]:

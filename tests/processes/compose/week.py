@@ -57,6 +57,14 @@ def is_replicated(nodes: Collection[str]) -> bool:
     return all(entry.is_healthy_peer for node in nodes for entry in view_of(node))
 
 
+def has_saved_settings(nodes: Collection[str]) -> bool:
+    """Fail at once for a wrong reply. Just after a restart, Podman may have no route for a connection."""
+    for port in map(port_of, nodes):
+        assert ask(port, "AUTH", "app", "secret") == "OK"
+        assert ask(port, "CONFIG", "GET", SAVED_SETTING[0]) == SAVED_SETTING
+    return True
+
+
 def wait_for(condition: Callable[[Collection[str]], bool], nodes: Collection[str]) -> float:
     """Poll slowly, and return the time at which the condition was met."""
     deadline = time.monotonic() + DEADLINE_SECONDS
@@ -88,9 +96,7 @@ class Week:
         wait_for(is_replicated, self._nodes)
         with connect() as client:
             self._workload.check_keys(client)
-        for port in map(port_of, self._nodes):
-            assert ask(port, "AUTH", "app", "secret") == "OK"
-            assert ask(port, "CONFIG", "GET", SAVED_SETTING[0]) == SAVED_SETTING
+        wait_for(has_saved_settings, self._nodes)
 
     def restart_some(self) -> None:
         nodes = self._shuffled()[: self._random.randint(1, 3)]
