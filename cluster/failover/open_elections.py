@@ -38,13 +38,8 @@ def cancel_all(context: FailoverContext, wait_ms: int) -> None:
 
 
 def stop(context: Context) -> None:
-    """Mark the remaining candidates, for the last save of nodes.conf.
-
-    Durable mode needs no record, because its terms show whether a winner has confirmed a write.
-    """
-    if context.is_durable:
-        return
-    for candidate in absent_owners.candidates(context, context.now_ms):
+    """Mark the remaining candidates, for the last save of nodes.conf."""
+    for candidate in absent_owners.undecided(context):
         candidate.may_have_won = True
         context.may_have_records = True
 

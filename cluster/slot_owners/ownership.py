@@ -14,7 +14,7 @@ from shoal.cluster.health import cluster_state, data_age
 from shoal.cluster.membership import failure_detection, gossip, pings
 from shoal.cluster.slot_owners import drained_shards, epochs, handoffs, open_slots, own_role
 from shoal.cluster.slot_owners.context import SlotContext
-from shoal.cluster.slot_sets import ALL_SLOTS, bitmap_to_bits, slots_of
+from shoal.cluster.slot_sets import ALL_SLOTS, bitmap_to_bits, slots_of, without
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.handoff_state import PAUSED_ON_SOURCE, Stage
 from shoal.cluster.state.node import Link, Node
@@ -306,7 +306,7 @@ def _is_outdated(context: Context, message: Update) -> bool:
     slots = bitmap_to_bits(message.slots)
     for owner in context.view.nodes.values():
         if owner.config_epoch >= message.config_epoch:
-            slots &= ~owner.slot_bits
+            slots = without(slots, owner.slot_bits)
     return not slots
 
 

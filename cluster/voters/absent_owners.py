@@ -30,8 +30,8 @@ def send_before_vote(context: Context, candidate: Node, link: Link | None) -> No
     """
     send_claims(context, candidate, link)
     if not context.view.votes(candidate):
-        undecided = [node for node in _undecided(context) if node.primary is not candidate.primary]
-        for record in _records(context, undecided):
+        in_other_shards = [node for node in undecided(context) if node.primary is not candidate.primary]
+        for record in _records(context, in_other_shards):
             context.send(link, record, even_if_feigning=True)
 
 
@@ -53,13 +53,14 @@ def send_before_list(context: Context, receiver: Node) -> None:
         link.sent_claims = claims
         send_claims(context, receiver, link)
     if is_change:
-        for record in _records(context, _undecided(context)):
+        for record in _records(context, undecided(context)):
             context.send(link, record)
 
 
 def send_before_pong(context: Context, receiver: Node | None, link: Link) -> None:
     """Send the records to a node without a vote."""
     if context.may_have_records and receiver is not None and not context.view.votes(receiver):
+        context.may_have_records = any(node.may_have_won for node in context.view.others())
         for record in _records(context):
             context.send(link, record)
 
@@ -90,19 +91,20 @@ def _claims(context: Context, receiver: Node) -> tuple[Claim, ...]:
     return tuple(claims)
 
 
-def _records(context: Context, undecided: Collection[Node] = ()) -> list[Module]:
-    """Build a message for each replica that may have won or is `undecided`, with its ID and its primary's."""
-    others = context.view.others()
-    context.may_have_records = any(node.may_have_won for node in others)
+def _records(context: Context, may_win: Collection[Node] = ()) -> list[Module]:
+    """Build a message for each replica that may have won, or that still `may_win`."""
     return [
         Module(context.header(), MODULE_ID, MessageKind.MAY_HAVE_WON, f"{node.id} {node.primary.id}".encode())
-        for node in others
-        if (node.may_have_won or node in undecided) and node.primary is not None
+        for node in context.view.others()
+        if (node.may_have_won or node in may_win) and node.primary is not None
     ]
 
 
-def _undecided(context: Context) -> list[Node]:
-    """Return the candidates of which we would save a record if we stopped now."""
+def undecided(context: Context) -> list[Node]:
+    """Return the candidates of which we would save a record if we stopped now.
+
+    Durable mode needs no record, because its terms show whether a winner has confirmed a write.
+    """
     return [] if context.is_durable else candidates(context, context.now_ms)
 
 
