@@ -72,7 +72,7 @@ def receive(context: MachineContext, event: MessageReceived) -> None:
         has_returned = failure_detection.receive_header(context, sender, header)
         if has_returned and sender is context.myself.primary:
             election.give_up(context)
-        open_elections.receive_header(context, sender, header)
+        open_elections.receive_header(context, sender, header, link)
         clean_stops.receive_header(context, sender, header, link)
     if isinstance(message, Ping):
         _on_ping(context, event, message, link, sender)

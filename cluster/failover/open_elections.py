@@ -22,6 +22,7 @@ from shoal.cluster.failover import voting
 from shoal.cluster.failover.context import FailoverContext
 from shoal.cluster.membership import forgetting, gossip, pings
 from shoal.cluster.state.context import Context, Election, name_of
+from shoal.cluster.state.markers import parse_number
 from shoal.cluster.state.node import Link, Node
 from shoal.cluster.voters import absent_owners
 
@@ -32,9 +33,13 @@ def cancel_all(context: FailoverContext, wait_ms: int) -> None:
     """Abstain, and ask the candidates to cancel their attempts, because this node is about to stop."""
     context.abstains_until_ms = context.now_ms + wait_ms
     for candidate in absent_owners.candidates(context, context.now_ms):
-        context.log(Level.NOTICE, f"Asking {name_of(candidate)} to cancel its election before shutting down.")
-        candidate.is_asked_to_cancel = True
-        pings.send_ping(context, candidate)
+        _ask_to_cancel(context, candidate)
+
+
+def _ask_to_cancel(context: Context, candidate: Node) -> None:
+    context.log(Level.NOTICE, f"Asking {name_of(candidate)} to cancel its election before shutting down.")
+    candidate.is_asked_to_cancel = True
+    pings.send_ping(context, candidate)
 
 
 def stop(context: Context) -> None:
@@ -51,25 +56,62 @@ def receive_request(context: FailoverContext, candidate: Node, header: Header, l
     """Note a request for votes, and answer it, unless we abstain."""
     if context.now_ms < context.abstains_until_ms:
         return
-    candidate.requested_votes_ms = context.now_ms
-    candidate.is_asked_to_cancel = False  # a pending reply may be older than this request
+    _note_request(context, candidate, header.current_epoch)
     voting.grant_or_deny_vote(context, candidate, header, link)
 
 
-def receive_record(context: Context, sender: Node, payload: bytes) -> None:
-    """Handle another node's record, and add the nodes that it names.
+def _note_request(context: Context, candidate: Node, epoch: int) -> None:
+    candidate.requested_votes_ms = context.now_ms
+    candidate.request_epoch = max(candidate.request_epoch, epoch)
+    candidate.is_asked_to_cancel = False  # a pending reply may be older than this request
 
-    The record says whose replica the candidate is. Otherwise only its own ping would, and it is down.
-    An obsolete record adds no node, because its primary may have been removed since.
+
+def receive_record(context: FailoverContext, sender: Node, payload: bytes) -> None:
+    """Save another node's record, unless the candidate itself tells us the result.
+
+    A winner announces itself on its own links. While its link to us is open, the record only stands for the
+    request, which we may have missed. If that link has closed, but was in use after the request, the
+    candidate has exited without a win. What we have heard from it earlier proves nothing.
     """
     try:
-        candidate_id, primary_id = map(node_id, payload.split())
+        *ids, number = payload.split()
+        candidate_id, primary_id = map(node_id, ids)
+        epoch = parse_number(number.decode("ascii"))
     except (MalformedPacket, ValueError):
         return
+    if candidate_id == primary_id or _needs_no_record(context, candidate_id):
+        return
+    candidate = context.view.nodes.get(candidate_id)
+    if candidate is not None and _will_announce_win(context, candidate):
+        _note_request(context, candidate, epoch)
+        if context.now_ms < context.abstains_until_ms:
+            _ask_to_cancel(context, candidate)
+    elif candidate is None or candidate.announced_epoch < epoch:
+        _save_record(context, sender, candidate_id, primary_id, epoch)
+
+
+def _needs_no_record(context: Context, candidate_id: str) -> bool:
+    """Whether we have a claim of this node, have forgotten it, or wait for it as its primary."""
+    candidate = context.view.nodes.get(candidate_id)
+    if candidate is None:
+        return forgetting.is_forgotten(context, candidate_id)
+    return candidate.owns_slots or candidate.is_myself or candidate.primary is context.myself
+
+
+def _will_announce_win(context: Context, candidate: Node) -> bool:
+    """Whether the candidate has a link to us, and has completed its handshake on it."""
+    return candidate.knows_us and candidate.inbound_link in context.view.links
+
+
+def _save_record(context: Context, sender: Node, candidate_id: str, primary_id: str, epoch: int) -> None:
+    """Mark a candidate, and add it and its primary if they are unknown.
+
+    The record says whose replica the candidate is. Otherwise only its own ping would, and it is down.
+    """
     nodes = context.view.nodes
     known = nodes.get(candidate_id)
-    is_obsolete = _knows_better(context, known) if known else forgetting.is_forgotten(context, candidate_id)
-    if is_obsolete or candidate_id == primary_id:
+    if known is not None and known.may_have_won:
+        known.request_epoch = max(known.request_epoch, epoch)
         return
     primary = nodes.get(primary_id) or gossip.add_by_id(context, primary_id, sender, is_replica=False)
     if primary is None or primary.is_myself or not primary.is_primary:
@@ -79,20 +121,17 @@ def receive_record(context: Context, sender: Node, payload: bytes) -> None:
         return
     context.view.make_replica(candidate, primary)
     candidate.may_have_won = True
+    candidate.request_epoch = epoch
     context.may_have_records = True
     context.changed()
     context.persist(fsync=True)
+    pings.send_ping(context, candidate)  # an earlier ping has cancelled nothing, so its reply must not count
 
 
-def _knows_better(context: Context, candidate: Node) -> bool:
-    """Whether we have a record or a claim of this node, have heard from it, or wait for it as its primary."""
-    has_heard = candidate.data_received_ms > candidate.created_ms  # adding a node sets both
-    is_ours = candidate.is_myself or candidate.primary is context.myself
-    return candidate.may_have_won or candidate.owns_slots or has_heard or is_ours
-
-
-def receive_header(context: Context, sender: Node, header: Header) -> None:
-    """On a candidate: drop our votes if the sender asks for that. The next attempt begins at once."""
+def receive_header(context: Context, sender: Node, header: Header, link: Link) -> None:
+    """Note the sender's epoch. On a candidate: drop our votes if it asks for that, and try again at once."""
+    if link is not sender.link:
+        sender.announced_epoch = header.current_epoch
     if MessageFlag.CANCEL_ELECTION in header.message_flags and context.election.requested:
         context.log(Level.NOTICE, f"Election cancelled, because {name_of(sender)} stops or has restarted.")
         context.election = Election()
@@ -101,9 +140,10 @@ def receive_header(context: Context, sender: Node, header: Header) -> None:
 def receive_ping(context: Context, sender: Node, header: Header, link: Link) -> None:
     """Close the elections whose result this ping shows. Its role and its claim must be applied first.
 
+    A candidate that does not know us replies too, but has ignored our request to cancel.
     An absent candidate stays our replica in the view, even after a sibling has replaced us.
     """
-    if sender.is_primary or link.has_all_replies:
+    if sender.is_primary or (link.has_all_replies and (link.peer_knows_us or not sender.runs_shoal)):
         _drop_record(context, sender)
         if sender.is_primary or sender.is_asked_to_cancel:
             sender.requested_votes_ms = 0

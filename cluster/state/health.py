@@ -53,7 +53,7 @@ class MessageKind(IntEnum):
     SNAPSHOT = 4
     """The payload has a primary and the offset of its snapshot (see membership/snapshot_offsets.py)."""
     MAY_HAVE_WON = 5
-    """The payload has a replica that may have won, and its primary (see failover/open_elections.py)."""
+    """The payload has a candidate, its primary and the epoch of its request (see failover/open_elections.py)."""
 
 
 class HealthReport(NamedTuple):

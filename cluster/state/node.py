@@ -262,6 +262,10 @@ class Node:
 
     requested_votes_ms: int = 0
     """When it last requested votes, or 0 if we know the result."""
+    request_epoch: int = 0
+    """The epoch of that request or a later one, or 0 if we know of none."""
+    announced_epoch: int = 0
+    """The current epoch in its last packet on its own link, which is where it would announce a win."""
     is_asked_to_cancel: bool = False
     """Whether we are stopping, and wait for its reply."""
     may_have_won: bool = False

@@ -159,6 +159,8 @@ def restore_view(saved: SavedConfig, now_ms: int) -> ClusterView:
     view.handoffs = {handoff.name: handoff for handoff in saved.handoffs}
     # In a file written by hand or by an old server, the current epoch may be below a config epoch.
     view.current_epoch = max(saved.current_epoch, *(node.config_epoch for node in loaded.values()))
+    for node_id in saved.possible_winners & loaded.keys():
+        loaded[node_id].request_epoch = view.current_epoch  # the file has only this upper bound
     view.update_size()
     return view
 

@@ -93,11 +93,13 @@ def _claims(context: Context, receiver: Node) -> tuple[Claim, ...]:
 
 def _records(context: Context, may_win: Collection[Node] = ()) -> list[Module]:
     """Build a message for each replica that may have won, or that still `may_win`."""
-    return [
-        Module(context.header(), MODULE_ID, MessageKind.MAY_HAVE_WON, f"{node.id} {node.primary.id}".encode())
-        for node in context.view.others()
-        if (node.may_have_won or node in may_win) and node.primary is not None
-    ]
+    records = []
+    for node in context.view.others():
+        if (node.may_have_won or node in may_win) and node.primary is not None:
+            epoch = node.request_epoch or context.view.current_epoch
+            payload = f"{node.id} {node.primary.id} {epoch}".encode()
+            records.append(Module(context.header(), MODULE_ID, MessageKind.MAY_HAVE_WON, payload))
+    return records
 
 
 def undecided(context: Context) -> list[Node]:

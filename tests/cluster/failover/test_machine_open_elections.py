@@ -3,9 +3,19 @@
 import pytest
 
 from shoal.cluster import events as ev
-from shoal.cluster.bus.messages import FailoverAuthRequest, MessageType, Module
+from shoal.cluster.bus.messages import FailoverAuthRequest, MessageFlag, MessageType, Module
 from shoal.cluster.state.health import MODULE_ID, MessageKind
 from tests.cluster.stage import A, B, C, D, F, Stage
+
+
+def receive_record(stage: Stage, payload: str) -> None:
+    stage.receive(C, Module(stage.header(C), MODULE_ID, MessageKind.MAY_HAVE_WON, payload.encode()))
+
+
+def hear_and_lose(stage: Stage, node: str) -> None:
+    """Deliver a ping of epoch 5 on the node's own link, and close that link."""
+    stage.receive(node, stage.ping(node, current_epoch=5), inbound=True)
+    stage.step(ev.LinkClosed(stage.view.nodes[node].inbound_link))
 
 
 def test_a_late_reply_to_a_cancellation_does_not_close_the_next_attempt() -> None:
@@ -22,10 +32,13 @@ def test_a_late_reply_to_a_cancellation_does_not_close_the_next_attempt() -> Non
     assert stage.machine.has_open_elections(stage.now_ms)
 
 
-@pytest.mark.parametrize("payload", ["", F, f"{F} {A} {A}", f"no-id {A}", f"{C} {A}", f"{B} {A}", f"{A} {A}"])
-def test_a_record_must_name_a_replica_and_its_primary(payload: str) -> None:
+@pytest.mark.parametrize(
+    "payload",
+    ["", F, f"{F} {A} {A}", f"{F} {A} {A} 5", f"no-id {A} 5", f"{C} {A} 5", f"{B} {A} 5", f"{F} {F} 5"],
+)
+def test_a_record_must_name_a_replica_its_primary_and_an_epoch(payload: str) -> None:
     stage = Stage(B)
-    stage.receive(C, Module(stage.header(C), MODULE_ID, MessageKind.MAY_HAVE_WON, payload.encode()))
+    receive_record(stage, payload)
     assert len(stage.view.nodes) == 5
     assert not any(node.may_have_won for node in stage.view.nodes.values())
 
@@ -34,9 +47,48 @@ def test_a_record_must_name_a_replica_and_its_primary(payload: str) -> None:
 def test_an_ignored_record_introduces_no_primary(is_forgotten: bool) -> None:
     """The sender may have been down while that primary was removed."""
     stage = Stage(B)
-    stage.wait(10)
-    stage.pongs(D)
+    hear_and_lose(stage, D)
     if is_forgotten:
         stage.ask(ev.Forget(D))
-    stage.receive(C, Module(stage.header(C), MODULE_ID, MessageKind.MAY_HAVE_WON, f"{D} {F}".encode()))
+    receive_record(stage, f"{D} {F} 5")
     assert F not in stage.view.nodes
+
+
+@pytest.mark.parametrize(("epoch", "is_saved"), [(5, False), (6, True)])
+def test_only_a_packet_from_after_the_request_outdates_a_record(epoch: int, is_saved: bool) -> None:
+    stage = Stage(B)
+    hear_and_lose(stage, D)
+    receive_record(stage, f"{D} {A} {epoch}")
+    assert stage.view.nodes[D].may_have_won == is_saved
+
+
+def test_the_record_of_a_linked_candidate_is_saved_only_at_a_stop() -> None:
+    """Otherwise simultaneous elections would cancel each other."""
+    stage = Stage(B)
+    stage.receive(D, stage.ping(D), inbound=True)
+    receive_record(stage, f"{D} {A} 6")
+    assert not stage.view.nodes[D].may_have_won
+    stage.step(ev.Stopping(is_in_script=False))
+    assert stage.machine.saved().possible_winners == {D}
+
+
+def test_the_reply_to_a_ping_from_before_a_record_does_not_end_it() -> None:
+    stage = Stage(B)
+    candidate = stage.view.nodes[D]
+    stage.wait(700)
+    assert candidate.ping_sent_ms
+    receive_record(stage, f"{D} {A} 6")
+    stage.pongs(D)
+    assert candidate.may_have_won
+    stage.pongs(D)
+    assert not candidate.may_have_won
+
+
+def test_the_reply_of_a_candidate_that_does_not_know_us_does_not_end_a_record() -> None:
+    stage = Stage(B)
+    candidate = stage.view.nodes[D]
+    assert candidate.link is not None
+    candidate.link.peer_knows_us = False
+    receive_record(stage, f"{D} {A} 6")
+    stage.receive(D, stage.ping(D, MessageType.PONG, message_flags=MessageFlag.TRACKS_DATA_AGE))
+    assert candidate.may_have_won
