@@ -149,6 +149,8 @@ def _on_module(context: MachineContext, sender: Node, message: Module, link: Lin
             snapshot_offsets.receive(context, message.payload)
         case health.MODULE_ID if message.kind == MessageKind.MAY_HAVE_WON:
             open_elections.receive_record(context, sender, message.payload)
+        case health.MODULE_ID if message.kind == MessageKind.CLAIMS:
+            ownership.receive_claims(context, sender, message.payload)
         case health.MODULE_ID:
             _on_health_message(context, sender, message, link)
         case layout_status.MODULE_ID:

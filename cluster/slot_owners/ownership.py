@@ -8,15 +8,17 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from shoal.cluster.bus.extensions import MalformedPacket, node_id
 from shoal.cluster.bus.messages import Header, Update
 from shoal.cluster.effects import Level
 from shoal.cluster.health import cluster_state, data_age
 from shoal.cluster.membership import failure_detection, gossip, pings
 from shoal.cluster.slot_owners import drained_shards, epochs, handoffs, open_slots, own_role
 from shoal.cluster.slot_owners.context import SlotContext
-from shoal.cluster.slot_sets import ALL_SLOTS, bitmap_to_bits, slots_of, without
+from shoal.cluster.slot_sets import ALL_SLOTS, bitmap_to_bits, bits_to_bitmap, slots_of, without
 from shoal.cluster.state.context import Context
-from shoal.cluster.state.handoff_state import PAUSED_ON_SOURCE, Stage
+from shoal.cluster.state.handoff_state import PAUSED_ON_SOURCE, Stage, parse_ranges
+from shoal.cluster.state.markers import parse_number
 from shoal.cluster.state.node import Link, Node
 from shoal.cluster.state.shards import own_shard
 
@@ -299,6 +301,29 @@ def receive_update(context: SlotContext, sender: Node, message: Update) -> None:
         node = gossip.add_by_id(context, message.node, sender, is_replica=False)
     if node is not None and not handoffs.has_missed_import(context.view, node, message.slots):
         _accept_indirect_claim(context, node, message.config_epoch, message.slots)
+
+
+def receive_claims(context: SlotContext, sender: Node, payload: bytes) -> None:
+    """Handle the claims that are sent to a new voter like UPDATEs, unless the message is malformed."""
+    try:
+        updates = _parse_newer_claims(context, payload)
+    except (MalformedPacket, ValueError):
+        return
+    for update in updates:
+        if not _is_outdated(context, update):
+            receive_update(context, sender, update)
+
+
+def _parse_newer_claims(context: Context, payload: bytes) -> list[Update]:
+    """Parse the claims whose epochs are news. A candidate gets all claims from each voter, and knows most."""
+    updates = []
+    for line in payload.decode("ascii").splitlines():
+        owner_id, epoch, ranges = line.split()
+        owner = context.view.nodes.get(owner_id)
+        if owner is None or owner.config_epoch < int(epoch):
+            slots = bits_to_bitmap(parse_ranges(ranges))
+            updates.append(Update(context.header(), parse_number(epoch), node_id(owner_id.encode()), slots))
+    return updates
 
 
 def _is_outdated(context: Context, message: Update) -> bool:

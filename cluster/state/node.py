@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import field
 from functools import cache
-from typing import NamedTuple
 
 from shoal.cluster.bus.messages import NodeFlag
 from shoal.cluster.slot_sets import NO_SLOTS, ranges_of
@@ -17,14 +16,6 @@ from shoal.cluster.state.former_addresses import FormerAddress
 from shoal.cluster.state.layout_status import NodeStatus
 from shoal.cluster.state.voter_list import VoterStatus
 from shoal.support.lazy_dataclasses import dataclass
-
-
-class Claim(NamedTuple):
-    """A primary's slots, as a bit set, and their version."""
-
-    owner: str
-    config_epoch: int
-    slots: int
 
 
 @dataclass(slots=True, eq=False)
@@ -54,7 +45,7 @@ class Link:
     """How many of the `pings` on an outbound link have been answered."""
     sent_statuses: dict[int, tuple[object, int]] = field(default_factory=dict)
     """By module ID: the last status or change key sent on this link, and its time (see exchange.py)."""
-    sent_claims: tuple[Claim, ...] = ()
+    sent_claims: bytes = b""
     """The claims of other nodes that we need not repeat on it (see voters/absent_owners.py)."""
     status: NodeStatus | None = None
     """The peer's status for the layout. It ends with this inbound link, because the peer may restart."""

@@ -4,7 +4,7 @@ How it arises: a shard fails over while a node is down, or before it joins. Then
 node itself announces its claim, so this node does not know of the new owner.
 Why it matters: as a voter, it would confirm the replaced primary, whose writes the winner's return discards.
 The rule: two kinds of messages precede each vote and each change of the voter list, on the same link.
-- The *claims* of the primaries that are down, or whose predecessors have not followed them yet.
+- The *claims* of all other primaries.
 - The *records* of the replicas that may have won, or may still win (see failover/open_elections.py).
 An election and a change of the list both need a majority, of which at least one node has voted in the
 failover. Each message introduces the nodes that it names, because the receiver may never have met them.
@@ -16,11 +16,11 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from shoal.cluster.bus.messages import Module, Update
-from shoal.cluster.slot_sets import bits_to_bitmap
+from shoal.cluster.bus.messages import Module
+from shoal.cluster.slot_sets import ranges_of, without
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.health import MODULE_ID, MessageKind
-from shoal.cluster.state.node import Claim, Link, Node
+from shoal.cluster.state.node import Link, Node
 
 
 def send_before_vote(context: Context, candidate: Node, link: Link | None) -> None:
@@ -28,7 +28,7 @@ def send_before_vote(context: Context, candidate: Node, link: Link | None) -> No
 
     The open elections of its own shard are left out, because our vote has already decided between those.
     """
-    send_claims(context, candidate, link)
+    send_claims(context, link, _claims(context, candidate))
     if not context.view.votes(candidate):
         in_other_shards = [node for node in undecided(context) if node.primary is not candidate.primary]
         for record in _records(context, in_other_shards):
@@ -47,11 +47,12 @@ def send_before_list(context: Context, receiver: Node) -> None:
     voters = context.view.voters
     theirs = receiver.voter_status
     is_change = voters.is_joint or (theirs is not None and theirs.voters != voters)
+    claims = _claims(context, receiver)
     if is_change or theirs is None:
-        send_claims(context, receiver, link)
-    elif (claims := _claims(context, receiver)) != link.sent_claims:
+        send_claims(context, link, claims)
+    elif claims != link.sent_claims:
         link.sent_claims = claims
-        send_claims(context, receiver, link)
+        send_claims(context, link, claims)
     if is_change:
         for record in _records(context, undecided(context)):
             context.send(link, record)
@@ -65,30 +66,31 @@ def send_before_pong(context: Context, receiver: Node | None, link: Link) -> Non
             context.send(link, record)
 
 
-def send_claims(context: Context, receiver: Node, link: Link | None) -> None:
-    """Send an UPDATE for each claim that the receiver may have missed."""
-    for owner, config_epoch, slots in _claims(context, receiver):
-        claim = Update(context.header(), config_epoch, owner, bits_to_bitmap(slots))
-        context.send(link, claim, even_if_feigning=True)  # such a node still votes
+def send_claims(context: Context, link: Link | None, claims: bytes) -> None:
+    """Send the claims in one message. With an UPDATE for each, an election would take n² packets."""
+    if claims:
+        message = Module(context.header(), MODULE_ID, MessageKind.CLAIMS, claims)
+        context.send(link, message, even_if_feigning=True)  # such a node still votes
 
 
-def _claims(context: Context, receiver: Node) -> tuple[Claim, ...]:
-    """Return the claims of the primaries that are down, or whose shard has a node that does not follow them.
+def _claims(context: Context, receiver: Node) -> bytes:
+    """Encode the claims of the other primaries, as lines like `ID EPOCH 0-9:20-29`.
 
-    That node may return with an outdated claim, and a live link does not show that the owner runs: it may
-    stall until we have stopped. The receiver's own shard is left out. A node of that shard shows its outdated
-    claim in each ping, and gets an UPDATE for that.
+    We cannot tell which of them matter. An owner with a live link may have stalled, and we may never have met
+    the node that it has replaced. The receiver's own shard is left out. A node of that shard shows its
+    outdated claim in each ping, and gets an UPDATE for that.
     """
-    view = context.view
-    divided_shards = {node.shard_id for node in view.others() if not node.shard_primary.owns_slots}
-    claims = []
-    for owner in view.others():
-        is_absent = owner.is_failing or not view.has_live_link(owner)
-        is_needed = is_absent or owner.shard_id in divided_shards
-        is_own = owner is receiver.shard_primary or owner.is_in_shard_of(receiver)
-        if is_needed and not is_own and (slots := owner.slot_bits & ~view.unclaimed_bits):
-            claims.append(Claim(owner.id, owner.config_epoch, slots))
-    return tuple(claims)
+    unclaimed = context.view.unclaimed_bits
+    lines = []
+    for owner in context.view.others():
+        if not owner.owns_slots or owner is receiver.shard_primary or owner.is_in_shard_of(receiver):
+            continue
+        ranges = owner.slot_ranges()
+        if owner.slot_bits & unclaimed:
+            ranges = ranges_of(without(owner.slot_bits, unclaimed))
+        if slots := ":".join(f"{first}-{last}" for first, last in ranges):
+            lines.append(f"{owner.id} {owner.config_epoch} {slots}")
+    return "\n".join(lines).encode()
 
 
 def _records(context: Context, may_win: Collection[Node] = ()) -> list[Module]:

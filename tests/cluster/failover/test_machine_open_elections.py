@@ -92,3 +92,25 @@ def test_the_reply_of_a_candidate_that_does_not_know_us_does_not_end_a_record() 
     receive_record(stage, f"{D} {A} 6")
     stage.receive(D, stage.ping(D, MessageType.PONG, message_flags=MessageFlag.TRACKS_DATA_AGE))
     assert candidate.may_have_won
+
+
+def receive_claims(stage: Stage, payload: str) -> None:
+    stage.receive(C, Module(stage.header(C), MODULE_ID, MessageKind.CLAIMS, payload.encode()))
+
+
+def test_relayed_claims_promote_a_replica_and_introduce_an_owner() -> None:
+    stage = Stage(B)
+    receive_claims(stage, f"{D} 6 0-9:20-29\n{F} 7 10-19")
+    assert stage.view.nodes[D].slot_ranges() == ((0, 9), (20, 29))
+    assert stage.view.nodes[F].slot_ranges() == ((10, 19),)
+
+
+@pytest.mark.parametrize(
+    "payload",
+    [F, "no-id 6 0-9", f"{F} 6 0-16384", f"{F} {2**64} 0-9", f"{F} 6 é", f"{B} 6 0-9", f"{D} 2 16383-16383"],
+)
+def test_a_malformed_or_outdated_relayed_claim_changes_nothing(payload: str) -> None:
+    stage = Stage(B)
+    before = stage.machine.saved()
+    receive_claims(stage, payload)
+    assert stage.machine.saved() == before

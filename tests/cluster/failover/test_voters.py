@@ -5,9 +5,10 @@ from __future__ import annotations
 import pytest
 
 from shoal.cluster import events as ev
-from shoal.cluster.bus.messages import FailoverAuthRequest, Module, Update
+from shoal.cluster.bus.messages import FailoverAuthRequest, Module
 from shoal.cluster.nodes_conf.config_file import NodesConfError, format_config, parse_config
 from shoal.cluster.reports import cluster_info
+from shoal.cluster.state import health
 from shoal.cluster.state.voter_list import FIRST_LIST, MODULE_ID
 from tests.cluster.failover.small_clusters import have_voters, join, serves, small_cluster
 from tests.cluster.world import PORT, ClusterWorld, Host, knows_all
@@ -224,6 +225,11 @@ def test_a_node_fails_although_a_new_one_takes_its_address_at_once(primaries, re
     world.until(lambda: all(host.view.state_ok for host in hosts))
 
 
+def sent_claims(host):
+    messages = [message for message in host.sent(Module) if message.module == health.MODULE_ID]
+    return [message.payload for message in messages if message.kind == health.MessageKind.CLAIMS]
+
+
 def test_the_claim_of_a_primary_that_is_down_is_not_repeated_with_each_list():
     world = ClusterWorld()
     hosts = small_cluster(world, shards=2, replicas=2)
@@ -232,8 +238,8 @@ def test_the_claim_of_a_primary_that_is_down_is_not_repeated_with_each_list():
         host.settings.replica_no_failover = True
     world.crash(absent)
     world.run(3000)
-    assert any(update.node == absent.id for update in survivor.sent(Update))
+    assert any(absent.id.encode() in claims for claims in sent_claims(survivor))
     survivor.log.clear()
     world.run(3000)
     assert any(packet.module == MODULE_ID for packet in survivor.sent(Module))
-    assert not survivor.sent(Update)
+    assert not sent_claims(survivor)
