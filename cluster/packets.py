@@ -219,6 +219,7 @@ def _on_ping(
     ownership.receive_role(context, sender, header, message.extensions.shard_id)
     ownership.receive_claim(context, sender, header, link)
     open_elections.receive_ping(context, sender, header, link)
+    absent_owners.receive_ping(context, sender, link)
     epochs.resolve_collision(context, sender, header.config_epoch)
     failure_detection.receive_reports(context, sender, message.gossip)
     gossip.receive(context, sender, message)

@@ -31,7 +31,7 @@ from shoal.cluster.state.handoff_state import PAUSED_ON_SOURCE, Handoff, Stage
 from shoal.cluster.state.node import Link, Node
 from shoal.cluster.state.shards import Shard, own_shard, peer_shard
 from shoal.cluster.state.view import ClusterView
-from shoal.cluster.voters import fencing
+from shoal.cluster.voters import absent_owners, fencing
 
 
 def slots_in_stages(view: ClusterView, *stages: Stage) -> int:
@@ -90,6 +90,9 @@ def _save(context: SlotContext, handoff: Handoff) -> None:
     """Add or replace a handoff."""
     if not context.view.handoffs:
         context.announced_slots = context.myself.shard_primary.slot_bits
+    target = context.view.nodes.get(handoff.peer)
+    if handoff.stage is Stage.LEAVING and context.myself.is_primary and target is not None:
+        absent_owners.send_before_slots(context, target)
     context.view.handoffs[handoff.name] = handoff
     epochs.observe(context, handoff.epoch)
     context.changed()

@@ -12,7 +12,7 @@ from shoal.cluster.slot_owners import drained_shards, epochs, handoffs, open_slo
 from shoal.cluster.slot_owners.context import SlotContext
 from shoal.cluster.state.context import AdminError, Context
 from shoal.cluster.state.node import Node
-from shoal.cluster.voters import fencing
+from shoal.cluster.voters import absent_owners, fencing
 
 
 def set_slot(context: SlotContext, request: SetSlot) -> None:
@@ -81,7 +81,10 @@ def _refuse_other_target(context: Context, request: SetSlotMigrating) -> None:
 def _set_migrating(context: SlotContext, slot: int, node_id: str) -> None:
     if context.view.slot_owner[slot] is not context.myself:
         raise AdminError(f"I'm not the owner of hash slot {slot}")
-    context.view.mark_migrating(slot, _primary(context, node_id, f"I don't know about node {node_id}"))
+    target = _primary(context, node_id, f"I don't know about node {node_id}")
+    if not target.owns_slots and target not in context.view.migrating.values():  # once for a batch of slots
+        absent_owners.send_before_slots(context, target)
+    context.view.mark_migrating(slot, target)
     open_slots.unprotect_import(context, slot)
 
 

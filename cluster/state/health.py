@@ -53,7 +53,7 @@ class MessageKind(IntEnum):
     SNAPSHOT = 4
     """The payload has a primary and the offset of its snapshot (see membership/snapshot_offsets.py)."""
     MAY_HAVE_WON = 5
-    """The payload has a candidate, its primary and the epoch of its request (see failover/open_elections.py)."""
+    """The payload has a candidate, its primary and its request's epoch (see failover/open_elections.py)."""
     CLAIMS = 6
     """Each line has a primary, its config epoch and its slots (see voters/absent_owners.py)."""
 

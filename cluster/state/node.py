@@ -189,6 +189,8 @@ class Node:
     """The ID of the link that carried that claim. 0 if another node reported it."""
     dropped_claim_ms: int = 0
     """When it last stopped claiming a slot that we have assigned to it."""
+    awaits_first_slots: bool = False
+    """Whether its last ping showed a primary without slots (see voters/absent_owners.py)."""
     doubted_epoch: int = 0
     """The node's config epoch, while it seems to run on an older nodes.conf (see old_files.py)."""
     has_old_files: bool = False

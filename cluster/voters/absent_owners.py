@@ -8,8 +8,9 @@ The rule: two kinds of messages precede each vote and each change of the voter l
 - The *records* of the replicas that may have won, or may still win (see failover/open_elections.py).
 An election and a change of the list both need a majority, of which at least one node has voted in the
 failover. Each message introduces the nodes that it names, because the receiver may never have met them.
-A node that is given its first slots gets no claims, so the tool refuses a reshard while a primary is down.
-It does have the records, which also precede each reply to the ping of a node without a vote.
+A primary also gets a vote with its first slots, which need no majority. So their source sends both messages
+ahead. It may have missed the failover itself, so each voter sends them too, in reply to the first claim.
+The saved records also precede each reply to the ping of a node without a vote.
 """
 
 from __future__ import annotations
@@ -56,6 +57,25 @@ def send_before_list(context: Context, receiver: Node) -> None:
     if is_change:
         for record in _records(context, undecided(context)):
             context.send(link, record)
+
+
+def send_before_slots(context: Context, target: Node) -> None:
+    """Send the claims and the records to the target of a migration, if that may make it a voter."""
+    if not context.view.votes(target):
+        _send_all(context, target, target.link)
+
+
+def receive_ping(context: Context, sender: Node, link: Link) -> None:
+    """On a voter: answer an empty primary's first claim, once it is applied, with the claims and records."""
+    if sender.awaits_first_slots and sender.owns_slots and context.view.votes(context.myself):
+        _send_all(context, sender, link)
+    sender.awaits_first_slots = sender.is_primary and not sender.slot_count
+
+
+def _send_all(context: Context, receiver: Node, link: Link | None) -> None:
+    send_claims(context, link, _claims(context, receiver))
+    for record in _records(context, undecided(context)):
+        context.send(link, record)
 
 
 def send_before_pong(context: Context, receiver: Node | None, link: Link) -> None:

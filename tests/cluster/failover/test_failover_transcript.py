@@ -12,7 +12,16 @@ from pathlib import Path
 
 from shoal.cluster import effects as fx
 from shoal.cluster import events as ev
-from shoal.cluster.bus.messages import Fail, FailoverAuthAck, FailoverAuthRequest, Message, NodeFlag, Ping
+from shoal.cluster.bus.messages import (
+    Fail,
+    FailoverAuthAck,
+    FailoverAuthRequest,
+    Message,
+    Module,
+    NodeFlag,
+    Ping,
+)
+from shoal.cluster.state import health
 from tests.cluster.world import PORT, ClusterWorld, Host, knows_all
 
 PAGE = Path(__file__).parents[3] / "docs/internals/cluster.md"
@@ -74,6 +83,8 @@ class Transcript:
                 return f"AUTH_REQUEST(epoch {header.current_epoch})"
             case FailoverAuthAck(header):
                 return f"AUTH_ACK(epoch {header.current_epoch})"
+            case Module(module=health.MODULE_ID, kind=kind):
+                return f"MODULE({health.MessageKind(kind).name})"
         return type(message).__name__
 
     def peer(self, host: Host, link: int) -> str:

@@ -4,8 +4,10 @@ import pytest
 
 from shoal.cluster import events as ev
 from shoal.cluster.bus.messages import FailoverAuthRequest, MessageFlag, MessageType, Module
+from shoal.cluster.state.handoff_state import Handoff
+from shoal.cluster.state.handoff_state import Stage as HandoffStage
 from shoal.cluster.state.health import MODULE_ID, MessageKind
-from tests.cluster.stage import A, B, C, D, F, Stage
+from tests.cluster.stage import STANDARD, A, B, C, D, F, Stage, member
 
 
 def receive_record(stage: Stage, payload: str) -> None:
@@ -114,3 +116,18 @@ def test_a_malformed_or_outdated_relayed_claim_changes_nothing(payload: str) -> 
     before = stage.machine.saved()
     receive_claims(stage, payload)
     assert stage.machine.saved() == before
+
+
+@pytest.mark.parametrize(
+    "event",
+    [ev.SetSlotMigrating(6000, F), ev.SaveHandoff(Handoff("1" * 40, HandoffStage.LEAVING, 1 << 6000, F, F))],
+    ids=["key by key", "atomic"],
+)
+def test_the_claims_and_records_precede_the_first_slots_of_a_primary(event: ev.Event) -> None:
+    """It may stop before it reads the replies to its first claim."""
+    stage = Stage(B, (*STANDARD, member(F)))
+    stage.request(D, 6)
+    stage.step(event)
+    claims, record = stage.sent(Module, to=F)
+    assert claims.payload.decode() == f"{A} 1 0-5460\n{C} 3 10923-16383"
+    assert record.payload.decode() == f"{D} {A} 6"

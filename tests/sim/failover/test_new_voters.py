@@ -53,13 +53,64 @@ def add_voters_by_list(cluster, member):
 
 
 def add_voter_by_election(cluster, member):
-    newcomer = cluster.add_node("10.0.9.0")
+    newcomer = add_replica(cluster, member)
+    fail_over(cluster, member, newcomer)
+    return newcomer
+
+
+def add_empty_primary(cluster, member):
+    newcomer = cluster.add_node(f"10.0.9.{len(cluster.nodes)}")
     join(cluster, newcomer, member)
     cluster.run(500)
-    cluster.ask(newcomer, "CLUSTER", "REPLICATE", member.id)
+    return newcomer
+
+
+def add_replica(cluster, primary):
+    newcomer = add_empty_primary(cluster, primary)
+    cluster.ask(newcomer, "CLUSTER", "REPLICATE", primary.id)
     cluster.run(1000)
-    cluster.ask(newcomer, "CLUSTER", "FAILOVER")
-    cluster.run_until(lambda: member.view.myself.is_replica, "the voter is replaced")
+    return newcomer
+
+
+def fail_over(cluster, voter, replica):
+    cluster.ask(replica, "CLUSTER", "FAILOVER")
+    cluster.run_until(lambda: voter.view.myself.is_replica, "the voter is replaced")
+
+
+def move_slot_by_key(cluster, source, target):
+    """Send the commands of redis-cli's reshard."""
+    slot = next(source.view.myself.slots())
+    cluster.ask(target, "CLUSTER", "SETSLOT", slot, "IMPORTING", source.id)
+    cluster.ask(source, "CLUSTER", "SETSLOT", slot, "MIGRATING", target.id)
+    for node in (target, source):
+        cluster.ask(node, "CLUSTER", "SETSLOT", slot, "NODE", target.id)
+
+
+def move_slot_atomically(cluster, source, target):
+    slot = next(source.view.myself.slots())
+    cluster.ask(source, "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", slot, slot, "NODE", target.id)
+    cluster.run_until(lambda: target.view.myself.owns_slots and not source.view.handoffs, "it has moved")
+
+
+def assign_slot(cluster, source, target):
+    slot = next(source.view.myself.slots())
+    for node in (source, target):
+        cluster.ask(node, "CLUSTER", "DELSLOTS", slot)
+    cluster.ask_all(target, [("CLUSTER", "BUMPEPOCH"), ("CLUSTER", "ADDSLOTS", slot)])
+    cluster.run(100)
+
+
+def assert_is_not_confirmed(cluster, primary, winner, new_voters):
+    """Stop all nodes, the stalled winner last. Then start only the old primary and the new voters."""
+    shut_down(cluster, *[node for node in cluster.alive if node is not winner])
+    if winner.is_alive:
+        win_and_stop(cluster, winner)
+    for node in (primary, *new_voters):
+        node.start()
+    for node in new_voters:
+        join(cluster, node, primary)
+    cluster.run(3000)
+    assert cluster.ask_all(primary, [("SET", KEY, "new")]) != ["OK"]
 
 
 def give_address_away(cluster, winner):
@@ -117,11 +168,58 @@ def test_new_voters_learn_of_a_replica_that_stalls_with_open_links(by_list, is_h
     add_voters(cluster, old_voters[0])
     assert not any(node.view.nodes[winner.id].is_failing for node in old_voters)
     newcomers = [node for node in cluster.alive if node not in (winner, *old_voters)]
-    shut_down(cluster, *old_voters, *newcomers)
-    win_and_stop(cluster, winner)
-    for node in (primary, *newcomers):
-        node.start()
+    assert_is_not_confirmed(cluster, primary, winner, newcomers)
+
+
+def test_a_new_voter_that_has_heard_the_candidate_but_not_its_request_waits_for_it():
+    """The candidate has restarted, and is slow to connect to that node."""
+    cluster = start_cluster(by_list=False, timeout_ms=15_000)
+    primary, winner, voter, _ = cluster.nodes
+    newcomer = add_replica(cluster, voter)
+    shut_down(cluster, winner)
+    cluster.network.cut([winner.host], [newcomer.host])
+    winner.start()
+    cluster.run(1000)
+    stall_in_election(cluster, primary)
+    cluster.network.heal()
+    fail_over(cluster, voter, newcomer)
+    assert_is_not_confirmed(cluster, primary, winner, [newcomer])
+
+
+def test_voters_that_have_never_heard_the_old_primary_pass_on_the_claim_of_a_stalled_winner():
+    cluster = start_cluster(by_list=False, timeout_ms=6000)
+    primary, winner, *old_voters = cluster.nodes
+    shut_down(cluster, primary)
+    cluster.run_until(lambda: winner.view.myself.owns_slots, "the replica has won")
+    voters = [add_voter_by_election(cluster, voter) for voter in old_voters]
+    winner.pause()
+    newcomer = add_voter_by_election(cluster, voters[0])
+    assert_is_not_confirmed(cluster, primary, winner, [newcomer])
+
+
+@pytest.mark.parametrize("give_slot", [move_slot_by_key, move_slot_atomically, assign_slot])
+@pytest.mark.parametrize("is_heard", [True, False], ids=["a stopped winner", "a stalled candidate"])
+def test_primaries_that_get_their_first_slots_by_hand_learn_of_an_election(give_slot, is_heard):
+    cluster = start_cluster(by_list=False, timeout_ms=6000)
+    primary, winner, source, _ = cluster.nodes
+    stall_in_election(cluster, primary)
+    if is_heard:
+        win_and_stop(cluster, winner)
+    newcomers = [add_empty_primary(cluster, source) for _ in range(2)]
     for node in newcomers:
-        join(cluster, node, primary)
-    cluster.run(3000)
-    assert cluster.ask_all(primary, [("SET", KEY, "new")]) != ["OK"]
+        give_slot(cluster, source, node)
+    assert_is_not_confirmed(cluster, primary, winner, newcomers)
+
+
+def test_first_slots_may_come_from_a_primary_that_was_down_during_the_election():
+    slot_counts = (8192, 2048, 2048, 2048, 2048)
+    cluster = Cluster(1, (1, 0, 0, 0, 0), slot_counts, **EVERYSEC, cluster_require_full_coverage=False)
+    primary, winner, *_, source = cluster.nodes
+    shut_down(cluster, source)
+    stall_in_election(cluster, primary)
+    win_and_stop(cluster, winner)
+    source.start()
+    newcomers = [add_empty_primary(cluster, source) for _ in range(2)]
+    for node in newcomers:
+        move_slot_by_key(cluster, source, node)
+    assert_is_not_confirmed(cluster, primary, winner, [source, *newcomers])
