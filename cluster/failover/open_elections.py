@@ -5,6 +5,7 @@ Why it matters: the voters would later confirm the old primary, or elect a sibli
 would be lost, or all those that follow, when the winner returns with its greater epoch.
 The rule:
 - Each node notes who requests votes. That includes the nodes without a vote, because they may get one.
+  Such a new voter elects no sibling of the candidate until that has cancelled its attempt, or has timed out.
 - Before it stops, a node abstains, and asks each such candidate to cancel its attempt. The reply shows either
   a winner, or a replica that has dropped its votes. That replica may ask again at once.
 - If a running candidate does not reply, nodes.conf says that it *may have won*. After its restart, the node
@@ -37,7 +38,7 @@ def cancel_all(context: FailoverContext, wait_ms: int) -> None:
 
 
 def _ask_to_cancel(context: Context, candidate: Node) -> None:
-    context.log(Level.NOTICE, f"Asking {name_of(candidate)} to cancel its election before shutting down.")
+    context.log(Level.NOTICE, f"Asking {name_of(candidate)} to cancel its election.")
     candidate.is_asked_to_cancel = True
     pings.send_ping(context, candidate)
 
@@ -57,7 +58,12 @@ def receive_request(context: FailoverContext, candidate: Node, header: Header, l
     if context.now_ms < context.abstains_until_ms:
         return
     _note_request(context, candidate, header.current_epoch)
+    is_voter = context.view.votes(context.myself)
+    candidate.has_inherited_request = not is_voter
     voting.grant_or_deny_vote(context, candidate, header, link)
+    if is_voter:
+        for rival in voting.inherited_rivals(context, candidate):
+            _ask_to_cancel(context, rival)
 
 
 def _note_request(context: Context, candidate: Node, epoch: int) -> None:
@@ -83,6 +89,7 @@ def receive_record(context: FailoverContext, sender: Node, payload: bytes) -> No
         return
     candidate = context.view.nodes.get(candidate_id)
     if candidate is not None and _will_announce_win(context, candidate):
+        candidate.has_inherited_request |= epoch > candidate.request_epoch
         _note_request(context, candidate, epoch)
         if context.now_ms < context.abstains_until_ms:
             _ask_to_cancel(context, candidate)
@@ -133,7 +140,7 @@ def receive_header(context: Context, sender: Node, header: Header, link: Link) -
     if link is not sender.link:
         sender.announced_epoch = header.current_epoch
     if MessageFlag.CANCEL_ELECTION in header.message_flags and context.election.requested:
-        context.log(Level.NOTICE, f"Election cancelled, because {name_of(sender)} stops or has restarted.")
+        context.log(Level.NOTICE, f"Election cancelled at the request of {name_of(sender)}.")
         context.election = Election()
 
 

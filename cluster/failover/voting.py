@@ -36,8 +36,8 @@ def grant_or_deny_vote(context: Context, sender: Node, header: Header, arrived_o
       too long (see data_age.py). The candidate says which of these checks its election needs;
     - it has not voted for another replica of that primary within two node timeouts, which lets a winner
       announce itself. A vote that is older than the primary's config epoch does not count;
-    - no such replica may have won while this voter was down (see open_elections.py), unless an operator
-      forces the failover of a failed primary;
+    - no such replica may have won while this voter was down, or may win with the votes of earlier voters
+      (see open_elections.py), unless an operator forces the failover of a failed primary;
     - no slot that the candidate claims has an owner with a greater config epoch.
     The vote is saved before it is sent, so a voter that restarts cannot vote twice. A replica that
     votes for a sibling drops its own attempt. Otherwise both could win, in successive epochs.
@@ -113,7 +113,8 @@ def _reason_to_deny(context: Context, sender: Node, header: Header) -> str | Non
         return reason
     if wait := bound_to_sibling_ms(context, sender):
         return f"can't vote about this master before {wait} milliseconds"
-    if has_possible_winner_as_sibling(sender) and not (has_failed and is_manual):
+    has_rival = has_possible_winner_as_sibling(sender) or inherited_rivals(context, sender)
+    if has_rival and not (has_failed and is_manual):
         return SIBLING_MAY_HAVE_WON
     claimed = bitmap_to_bits(header.slots)
     for owner in view.nodes.values():
@@ -147,6 +148,14 @@ def has_possible_winner_as_sibling(replica: Node) -> bool:
     """Whether another replica of its primary may have won an election while we were down."""
     siblings = replica.primary.replicas if replica.primary is not None else []
     return any(node.may_have_won for node in siblings if node is not replica)
+
+
+def inherited_rivals(context: Context, candidate: Node) -> list[Node]:
+    """Return the siblings that may still win with the vote of a node that we have replaced as a voter."""
+    primary = candidate.shard_primary
+    siblings = [node for node in primary.replicas if node is not candidate and node.has_inherited_request]
+    rivals = [node for node in siblings if node.request_epoch > primary.config_epoch]
+    return [node for node in rivals if node in absent_owners.undecided(context)]
 
 
 def _has_failed(context: Context, primary: Node) -> bool:

@@ -257,10 +257,12 @@ class Node:
     """When it last requested votes, or 0 if we know the result."""
     request_epoch: int = 0
     """The epoch of that request or a later one, or 0 if we know of none."""
+    has_inherited_request: bool = False
+    """Whether we did not get that request as a voter, so that our predecessor may have granted it."""
     announced_epoch: int = 0
     """The current epoch in its last packet on its own link, which is where it would announce a win."""
     is_asked_to_cancel: bool = False
-    """Whether we are stopping, and wait for its reply."""
+    """Whether we wait for its reply, in order to stop or to vote for a sibling."""
     may_have_won: bool = False
     """Whether we or a peer stopped without that reply, and we have not learned the result since."""
 

@@ -3,11 +3,11 @@
 import pytest
 
 from shoal.cluster import events as ev
-from shoal.cluster.bus.messages import FailoverAuthRequest, MessageFlag, MessageType, Module
+from shoal.cluster.bus.messages import FailoverAuthAck, FailoverAuthRequest, MessageFlag, MessageType, Module
 from shoal.cluster.state.handoff_state import Handoff
 from shoal.cluster.state.handoff_state import Stage as HandoffStage
 from shoal.cluster.state.health import MODULE_ID, MessageKind
-from tests.cluster.stage import STANDARD, A, B, C, D, F, Stage, member
+from tests.cluster.stage import STANDARD, A, B, C, D, E, F, Stage, member
 
 
 def receive_record(stage: Stage, payload: str) -> None:
@@ -94,6 +94,18 @@ def test_the_reply_of_a_candidate_that_does_not_know_us_does_not_end_a_record() 
     receive_record(stage, f"{D} {A} 6")
     stage.receive(D, stage.ping(D, MessageType.PONG, message_flags=MessageFlag.TRACKS_DATA_AGE))
     assert candidate.may_have_won
+
+
+def test_a_sibling_gets_our_vote_once_a_request_that_we_have_missed_is_cancelled() -> None:
+    stage = Stage(B)
+    stage.receive(D, stage.ping(D), inbound=True)
+    receive_record(stage, f"{D} {A} 6")
+    stage.fails(A, by=C)
+    stage.request(E, 7)
+    assert not stage.sent(FailoverAuthAck)
+    stage.pongs(D)
+    stage.request(E, 8)
+    assert stage.sent(FailoverAuthAck)
 
 
 def receive_claims(stage: Stage, payload: str) -> None:

@@ -3,7 +3,7 @@
 import pytest
 
 from tests.sim.durable.durable_shard import EVERYSEC, KEY, shut_down
-from tests.sim.failover.stalled_candidate import stall_in_election, win_and_stop
+from tests.sim.failover.stalled_candidate import stall_in_election, start_shards, win_and_stop
 from tests.sim.nodes.cluster import Cluster
 
 TIMEOUT_MS = 3000
@@ -223,3 +223,21 @@ def test_first_slots_may_come_from_a_primary_that_was_down_during_the_election()
     for node in newcomers:
         move_slot_by_key(cluster, source, node)
     assert_is_not_confirmed(cluster, primary, winner, [source, *newcomers])
+
+
+def test_new_voters_do_not_elect_the_sibling_of_a_candidate_that_has_their_predecessors_votes():
+    """The candidate reads its votes and a write before any later packet."""
+    cluster = start_shards((2, 1, 1))
+    primary, *replicas = cluster.shards[0]
+    clients = {node: cluster.connect(node) for node in replicas}
+    cluster.run(50)
+    candidate = stall_in_election(cluster, primary)
+    replies = []
+    clients[candidate].exchange([("SET", KEY, "new")], replies.extend)
+    for voter, successor in cluster.shards[1:]:
+        fail_over(cluster, voter, successor)
+    cluster.run(3000)
+    candidate.resume()
+    cluster.run(500)
+    assert replies == ["OK"]
+    assert cluster.ask(cluster.owner_of(0), "GET", KEY) == "new"
