@@ -25,7 +25,7 @@ from shoal.node.runtime.network.reactor import Reactor
 from shoal.node.runtime.network.upstream_connector import UpstreamConnector
 from shoal.node.runtime.network.without_epoll import READABLE
 from shoal.node.runtime.peer_task_driver import PeerTaskDriver
-from shoal.node.runtime.periodic import CHECKPOINT, Periodic
+from shoal.node.runtime.periodic import Periodic
 from shoal.node.runtime.process.log import Log
 from shoal.node.server.config.config import Config
 from shoal.node.server.jobs.schedule import NEVER
@@ -36,6 +36,7 @@ from shoal.node.server.state.host import NoHost
 from shoal.node.server.state.session import Session
 from tests.sim.nodes.bus import Bus
 from tests.sim.nodes.network import Socket
+from tests.sim.nodes.periodic import PeriodicTimer
 from tests.sim.nodes.storage import FaultyNodesFile, MemoryDisk, Storage
 from tests.sim.nodes.streams import Poller, Stream
 from tests.sim.nodes.system import SimulatedSystem
@@ -255,21 +256,8 @@ class _Reactor(Reactor):
         self._ready: list[tuple[int, int]] = []
 
     def start_periodic(self, periodic: Periodic) -> None:
-        self.nursery.start_soon(self._run_periodic, periodic)
-
-    async def _run_periodic(self, periodic: Periodic) -> None:
-        """A simulated node has no event loop, so a task does the work of `PeriodicRunner`."""
-        for seconds in periodic.steps:
-            if seconds == CHECKPOINT:
-                await self._system.checkpoint()
-                continue
-            woken = self._system.Event()
-            periodic.on_wake = woken.set
-            if periodic.is_woken:
-                woken.set()
-            with self._system.move_on_after(seconds):
-                await woken.wait()
-            periodic.is_woken = False
+        later = self._process.later
+        later(0, PeriodicTimer(periodic, later).step)
 
     def turn(self, ready: Iterable[tuple[int, int]]) -> None:
         self._ready = list(ready)

@@ -79,7 +79,7 @@ class CancelScope:
         task.scopes.append(self)
         self.tasks.append(task)
         if self._seconds != inf:
-            task.later(_milliseconds(self._seconds), self._expire)
+            task.later(milliseconds(self._seconds), self._expire)
         return self
 
     def __exit__(self, kind: type[BaseException] | None, *details: object) -> bool:
@@ -170,7 +170,7 @@ async def sleep(seconds: float) -> None:
         task.resume()
 
     task, is_over = Task.current, False
-    task.later(_milliseconds(seconds), ring)
+    task.later(milliseconds(seconds), ring)
     while not is_over:
         await suspend()
 
@@ -179,6 +179,6 @@ def checkpoint() -> Coroutine[Any, Any, None]:
     return sleep(0)
 
 
-def _milliseconds(seconds: float) -> int:
+def milliseconds(seconds: float) -> int:
     """Every wait takes some time. Otherwise a busy task would stop the clock."""
     return round(seconds * 1000) if seconds > 0.001 else 1
