@@ -409,6 +409,8 @@ class ClusterMachine:
         """Apply the rules that any event can trigger."""
         context = self._context
         fast_failover.advance(context)
+        if context.deferred_requests:
+            open_elections.answer_deferred_requests(context)
         if context.view.releases:
             releases.advance(context)
         if context.myself.is_replica:

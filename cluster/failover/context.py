@@ -8,10 +8,11 @@ from __future__ import annotations
 from dataclasses import field
 from random import Random
 
+from shoal.cluster.bus.messages import Header
 from shoal.cluster.settings import ClusterSettings, Dataset
 from shoal.cluster.slot_owners.context import SlotContext
 from shoal.cluster.state.context import Election, MissedImport
-from shoal.cluster.state.node import Node
+from shoal.cluster.state.node import Link, Node
 from shoal.cluster.state.view import ClusterView
 from shoal.support.lazy_dataclasses import dataclass
 
@@ -61,6 +62,16 @@ class ReplicaState:
     resumed_offset: int
 
 
+@dataclass(frozen=True, slots=True)
+class DeferredRequest:
+    """A request for our vote that waits until the candidate's siblings have cancelled their attempts."""
+
+    header: Header
+    link: Link
+    expires_ms: int
+    """From then on, the candidate no longer counts the vote."""
+
+
 class FailoverContext(SlotContext):
     """The context, extended with this package's state."""
 
@@ -76,6 +87,8 @@ class FailoverContext(SlotContext):
         """What to restore if our last win cannot be saved (see unsaved_win.py)."""
         self.abstains_until_ms = 0
         """Until then this node takes no part in elections, because it is about to stop."""
+        self.deferred_requests: dict[str, DeferredRequest] = {}
+        """By the candidate's ID (see open_elections.py)."""
         self.why_not_serving = ""
         """The fault that would stop writes while this node is a primary, from the last `HealthChanged`."""
         self.has_no_linked_replica = False

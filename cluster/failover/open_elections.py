@@ -6,6 +6,7 @@ would be lost, or all those that follow, when the winner returns with its greate
 The rule:
 - Each node notes who requests votes. That includes the nodes without a vote, because they may get one.
   Such a new voter elects no sibling of the candidate until that has cancelled its attempt, or has timed out.
+  It then answers the sibling's request, which would otherwise be repeated late or never.
 - Before it stops, a node abstains, and asks each such candidate to cancel its attempt. The reply shows either
   a winner, or a replica that has dropped its votes. That replica may ask again at once.
 - If a running candidate does not reply, nodes.conf says that it *may have won*. After its restart, the node
@@ -20,7 +21,7 @@ from shoal.cluster.bus.extensions import MalformedPacket, node_id
 from shoal.cluster.bus.messages import Header, MessageFlag
 from shoal.cluster.effects import Level
 from shoal.cluster.failover import voting
-from shoal.cluster.failover.context import FailoverContext
+from shoal.cluster.failover.context import DeferredRequest, FailoverContext
 from shoal.cluster.membership import forgetting, gossip, pings
 from shoal.cluster.state.context import Context, Election, name_of
 from shoal.cluster.state.markers import parse_number
@@ -33,6 +34,7 @@ from shoal.cluster.voters import absent_owners
 def cancel_all(context: FailoverContext, wait_ms: int) -> None:
     """Abstain, and ask the candidates to cancel their attempts, because this node is about to stop."""
     context.abstains_until_ms = context.now_ms + wait_ms
+    context.deferred_requests.clear()
     for candidate in absent_owners.candidates(context, context.now_ms):
         _ask_to_cancel(context, candidate)
 
@@ -60,10 +62,26 @@ def receive_request(context: FailoverContext, candidate: Node, header: Header, l
     _note_request(context, candidate, header.current_epoch)
     is_voter = context.view.votes(context.myself)
     candidate.has_inherited_request = not is_voter
+    context.deferred_requests.pop(candidate.id, None)
     voting.grant_or_deny_vote(context, candidate, header, link)
-    if is_voter:
-        for rival in voting.inherited_rivals(context, candidate):
-            _ask_to_cancel(context, rival)
+    rivals = voting.inherited_rivals(context, candidate) if is_voter else []
+    for rival in rivals:
+        _ask_to_cancel(context, rival)
+    if rivals and context.view.last_vote_epoch < header.current_epoch:
+        expires_ms = context.now_ms + context.settings.vote_wait_ms
+        context.deferred_requests[candidate.id] = DeferredRequest(header, link, expires_ms)
+
+
+def answer_deferred_requests(context: FailoverContext) -> None:
+    """Judge each deferred request again once its candidate has no rival, as if it had just arrived."""
+    for candidate_id, request in list(context.deferred_requests.items()):
+        candidate = context.view.nodes.get(candidate_id)
+        # A candidate that has cancelled its attempt or exited no longer counts our vote.
+        is_open = candidate in absent_owners.undecided(context) and context.now_ms < request.expires_ms
+        if candidate is None or not is_open:
+            del context.deferred_requests[candidate_id]
+        elif not voting.inherited_rivals(context, candidate):
+            receive_request(context, candidate, request.header, request.link)
 
 
 def _note_request(context: Context, candidate: Node, epoch: int) -> None:

@@ -96,16 +96,41 @@ def test_the_reply_of_a_candidate_that_does_not_know_us_does_not_end_a_record() 
     assert candidate.may_have_won
 
 
-def test_a_sibling_gets_our_vote_once_a_request_that_we_have_missed_is_cancelled() -> None:
+def defer_request() -> Stage:
+    """Let E ask for our vote, while its sibling D may win with a request that we have missed."""
     stage = Stage(B)
     stage.receive(D, stage.ping(D), inbound=True)
     receive_record(stage, f"{D} {A} 6")
     stage.fails(A, by=C)
     stage.request(E, 7)
     assert not stage.sent(FailoverAuthAck)
+    return stage
+
+
+def test_a_sibling_gets_our_vote_once_a_request_that_we_have_missed_is_cancelled() -> None:
+    stage = defer_request()
     stage.pongs(D)
+    assert stage.sent(FailoverAuthAck, to=E)
     stage.request(E, 8)
-    assert stage.sent(FailoverAuthAck)
+    assert stage.sent(FailoverAuthAck, to=E)
+
+
+def test_a_deferred_request_is_denied_if_the_rival_has_won() -> None:
+    stage = defer_request()
+    old = stage.header(A)
+    win = stage.ping(D, MessageType.PONG, flags=old.flags, replica_of=None, slots=old.slots, config_epoch=6)
+    stage.receive(D, win)
+    assert stage.view.nodes[D].owns_slots
+    assert stage.view.last_vote_epoch < 7
+
+
+def test_a_stopping_node_grants_no_deferred_request() -> None:
+    stage = defer_request()
+    stage.step(ev.AboutToStop(within_ms=2000))
+    for _ in range(2):
+        stage.pongs(D)
+    assert not stage.view.nodes[D].requested_votes_ms
+    assert stage.view.last_vote_epoch < 7
 
 
 def receive_claims(stage: Stage, payload: str) -> None:
