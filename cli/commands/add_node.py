@@ -28,7 +28,13 @@ from shoal.cli.topology.liveness import refuse_if_running, require_readable_owne
 from shoal.cli.topology.lost_nodes import has_rejoined, is_alone, known_ids
 from shoal.cli.topology.peers import read_peer_address
 from shoal.cli.topology.planned import with_node, with_replica
-from shoal.cli.topology.readiness import SERVING_TIMEOUT, accepts_commands, read_state, wait_until
+from shoal.cli.topology.readiness import (
+    SERVING_TIMEOUT,
+    accepts_commands,
+    read_state,
+    wait_for_client_addresses,
+    wait_until,
+)
 from shoal.cli.topology.reports import describe_nodes, print_check
 from shoal.cli.topology.single_shard import require_directives, warn_of_growth
 from shoal.cli.topology.views import LiveNode, Topology
@@ -106,6 +112,7 @@ async def run_add_node(
                 expect_ok(await link.call("CLUSTER", "REPLICATE", primary.id), "making it a replica")
             await _wait_until_joined(cluster, link, node, known, role=primary.id)
         await _wait_until_serving(cluster, link)
+        await wait_for_client_addresses(cluster.links)
         _journal(node).delete()
         printer.ok("New node added correctly.")
         printer.document({"nodes": describe_nodes(cluster.view)})
@@ -266,8 +273,7 @@ async def _wait_until_joined(
     with trio.move_on_after(JOIN_TIMEOUT):
         while True:
             view = await cluster.load()
-            links = {node.address: cluster.connection(node.id) for node in view.nodes}
-            await nudger.nudge(links, {node.address: node.view for node in view.nodes})
+            await nudger.nudge(cluster.links, {node.address: node.view for node in view.nodes})
             seen = [entry for node in view.nodes for entry in node.view if entry.id == new.id]
             everywhere = before <= {node.id for node in view.nodes} and len(seen) == len(view.nodes)
             has_role = all(role in (None, entry.primary_id) for entry in seen)

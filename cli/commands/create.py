@@ -33,7 +33,13 @@ from shoal.cli.topology.partial_clusters import has_initial_epochs, is_partly_fo
 from shoal.cli.topology.peers import read_peer_addresses
 from shoal.cli.topology.planned import new_cluster
 from shoal.cli.topology.progress import Progress
-from shoal.cli.topology.readiness import accepts_commands, read_state, wait_until_ready, why_not_ready
+from shoal.cli.topology.readiness import (
+    accepts_commands,
+    read_state,
+    wait_for_client_addresses,
+    wait_until_ready,
+    why_not_ready,
+)
 from shoal.cli.topology.reports import describe_health, describe_nodes, print_check
 from shoal.cli.topology.single_shard import DURABLE_WITNESS, require_directives
 from shoal.cli.topology.slot_plans import Shard, plan_cluster
@@ -76,6 +82,8 @@ async def run_create(
             printer.step(f"Assigning slots and joining {count(len(addresses), 'node')}...")
             await form_cluster(links, shards, Progress(printer))
         is_ready = await _wait_until_ready(links, printer, single_shard=single_shard)
+        if is_ready:
+            await wait_for_client_addresses(links)
     reasons = [] if is_ready else await why_not_ready(members, credentials)
     seconds = time.monotonic() - started
 

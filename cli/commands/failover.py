@@ -21,6 +21,7 @@ from shoal.cli.topology.liveness import refuse_if_running, running_but_unreachab
 from shoal.cli.topology.lost_nodes import known_ids
 from shoal.cli.topology.planned import with_failover
 from shoal.cli.topology.progress import pause_between_polls
+from shoal.cli.topology.readiness import wait_for_client_addresses
 from shoal.cli.topology.replicas import newest_first, require_loaded
 from shoal.cli.topology.reports import describe_nodes
 from shoal.cli.topology.views import LiveNode, Topology, Unreachable
@@ -257,9 +258,9 @@ async def _wait_until_settled(
         if is_settled or trio.current_time() >= deadline:
             break
         with suppress(UnavailableError, ReplyError):  # gossip gets there too, only later
-            links = {node.address: cluster.connection(node.id) for node in view.nodes}
-            await nudger.nudge(links, {node.address: node.view for node in view.nodes})
+            await nudger.nudge(cluster.links, {node.address: node.view for node in view.nodes})
         await pause_between_polls(len(view.nodes))
+    await wait_for_client_addresses(cluster.links)
 
     for address in dict.fromkeys(lagging):
         printer.warning(f"{address} has not caught up with the failover yet. See shoal why {address}")

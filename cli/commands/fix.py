@@ -38,6 +38,7 @@ from shoal.cli.topology.health import Health, check_slots
 from shoal.cli.topology.key_counts import count_everywhere
 from shoal.cli.topology.migrations import wait_for_migrations
 from shoal.cli.topology.outages import read_states
+from shoal.cli.topology.readiness import wait_for_client_addresses
 from shoal.cli.topology.reports import (
     describe_health,
     describe_nodes,
@@ -415,8 +416,8 @@ async def _reach_agreement(cluster: Cluster) -> bool:
         return True
     for timeout in _AGREEMENT_TIMEOUTS:
         view = await cluster.load()
-        links = {node.address: cluster.connection(node.id) for node in view.nodes}
-        await GossipNudger().nudge(links, {node.address: node.view for node in view.nodes})
+        await GossipNudger().nudge(cluster.links, {node.address: node.view for node in view.nodes})
+        await wait_for_client_addresses(cluster.links)
         if await cluster.wait_for_agreement(timeout):
             return True
         for node, owners in mistaken_views(cluster.view).items():

@@ -18,7 +18,7 @@ from shoal.cli.errors import (
     UnavailableError,
 )
 from shoal.cli.network.addresses import Address, is_ip
-from shoal.cli.network.client import CONNECT_TIMEOUT, Client, Credentials, connect, resolve
+from shoal.cli.network.client import CONNECT_TIMEOUT, Client, Credentials, Links, connect, resolve
 from shoal.cli.network.replies import Reply
 from shoal.cli.tasks import for_each
 from shoal.cli.topology.endpoints import Endpoints, EndpointType, parse_endpoint_type
@@ -66,6 +66,11 @@ class Cluster:
         if node_id not in self._connections:
             raise ConnectionLostError(f"node {node_id} does not answer")
         return self._connections[node_id]
+
+    @property
+    def links(self) -> Links:
+        """The connections to all nodes of the loaded view, by their addresses."""
+        return {node.address: self.connection(node.id) for node in self.view.nodes}
 
     async def load(self) -> Topology:
         """Read the node list from the seed, then every node's view. Raises if no seed is usable.

@@ -2,23 +2,27 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
+from contextlib import suppress
 
 import trio
 
-from shoal.cli.errors import CliError, ReplyError
+from shoal.cli.errors import CliError, ReplyError, UnavailableError
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Client, Credentials, Links, connected
 from shoal.cli.tasks import POLL_SECONDS, for_each
 from shoal.cli.topology.agreement import GossipNudger
 from shoal.cli.topology.discovery import expect_list, expect_text, read_node
 from shoal.cli.topology.info_fields import parse_info
+from shoal.cli.topology.peers import read_peer_addresses, read_peers
 from shoal.cli.topology.progress import Progress, pause_between_polls
 from shoal.cli.topology.views import LiveNode
 from shoal.cluster.slots import SLOT_COUNT
 
 SERVING_TIMEOUT = 15.0
 _HANDSHAKE_SECONDS = 1.0
+_NEXT_PING_SECONDS = 8.0
+"""A node pings each peer within half the node timeout, which is 15 seconds by default."""
 
 
 async def read_state(link: Client) -> dict[str, str]:
@@ -102,13 +106,44 @@ async def wait_until_ready(links: Links, progress: Progress) -> None:
         progress.update("nodes list all replicas", len(links) - len(behind), len(links))
         await nudger.introduce_if_stuck(links, {node.address: node.view for node in nodes}, unlisted)
         await pause_between_polls(len(links))
-    # Each nudge shows as a further node in CLUSTER NODES until it is answered.
+    await _wait_for_handshakes(links, nodes)
+
+
+async def _wait_for_handshakes(links: Links, nodes: Sequence[LiveNode]) -> None:
+    """Wait briefly until each MEET is answered. Until then, it shows as a further node in CLUSTER NODES."""
     deadline = trio.current_time() + _HANDSHAKE_SECONDS
     while trio.current_time() < deadline and any(
         "handshake" in entry.flags for node in nodes for entry in node.view
     ):
         await trio.sleep(POLL_SECONDS)
         nodes = await for_each(list(links.values()), read_node)
+
+
+async def wait_for_client_addresses(links: Links) -> None:
+    """After a MEET, wait for a limited time until all nodes list each other at their addresses for clients.
+
+    A MEET from Valkey has no ping extensions, so its receiver forgets the sender's address for clients until
+    the next ping. Meanwhile it would direct the user's next command to an address that may be unreachable.
+    """
+    with suppress(UnavailableError, ReplyError):  # the caller's work is done, whatever happens here
+        peer_views = await for_each(list(links.values()), read_peers)
+        not_shoal = [link for link, view in zip(links.values(), peer_views, strict=True) if not view]
+        peers = await read_peer_addresses(not_shoal)
+        hidden = {address for address, peer in peers.items() if peer.is_hidden}
+        if not hidden:
+            return
+        await _wait_for_handshakes(links, await for_each(list(links.values()), read_node))
+        deadline = trio.current_time() + _NEXT_PING_SECONDS
+        while trio.current_time() < deadline and not await _are_listed_as_announced(links, hidden):
+            await pause_between_polls(len(links))
+
+
+async def _are_listed_as_announced(links: Links, subjects: Collection[Address]) -> bool:
+    """Whether all nodes list each of `subjects` at the address that it shows for itself."""
+    nodes = await for_each(list(links.values()), read_node)
+    announced = {node.id: node.entry.address for node in nodes if node.address in subjects}
+    entries = [entry for node in nodes for entry in node.view if entry.id in announced]
+    return all(entry.address == announced[entry.id] for entry in entries)
 
 
 async def _find_unlisted(links: Links, nodes: Sequence[LiveNode]) -> list[tuple[Address, Address]]:

@@ -33,6 +33,10 @@ def succeed(*arguments: object) -> dict:
     return done.document
 
 
+def listed_addresses(node) -> set[str]:
+    return {line.split()[1].partition("@")[0] for line in node.ask("CLUSTER", "NODES").splitlines()}
+
+
 @pytest.mark.parametrize(
     "server",
     [
@@ -51,12 +55,14 @@ def test_a_cluster_is_administered_through_its_published_ports(tmp_path, server)
         first, second, third = addresses
 
         succeed("create", first, second, "--yes")
+        assert all(listed_addresses(node) == {first, second} for node in nodes[:2])
         nodes[0].ask("SET", KEY, "value")
         moved = succeed("reshard", first, "--ranges", SLOT, "--to", nodes[1].address, "--key-by-key", "--yes")
         assert moved["moved_keys"] == 1
         assert b"MIGRATE" in requests and b"RESTORE" not in requests
 
         succeed("add-node", third, first, "--primary-id", second)
+        assert all(listed_addresses(node) == set(addresses) for node in nodes)
         wait_until(lambda: nodes[2].ask("ROLE")[3] == "connected", "the replica is in sync")
         report = succeed("failover", second)
         assert {node["address"] for node in report["nodes"]} == set(addresses)
