@@ -406,11 +406,20 @@ class ClusterMachine:
         return context.finish()
 
     def _after_event(self) -> None:
-        """Apply the rules that any event can trigger."""
+        """Apply the rules that any event can trigger, in four phases.
+
+        Each phase reads what the earlier ones have changed. A rule that is triggered by a later one runs only
+        after the next event. The numbered comments give the orders that matter.
+        """
         context = self._context
+
+        # 1. Failures and votes. A primary that is marked FAIL here is replaced in the same step.
         fast_failover.advance(context)
         if context.deferred_requests:
             open_elections.answer_deferred_requests(context)
+
+        # 2. Our role and our slots. A replica finds its primary before it runs for election, and a durable
+        # term is settled for the role that the election leaves.
         if context.view.releases:
             releases.advance(context)
         if context.myself.is_replica:
@@ -426,6 +435,8 @@ class ClusterMachine:
             drained_shards.discard_if_outdated(context)
         if context.view.handoffs:
             handoffs.advance(context)
+
+        # 3. What follows from the topology. `clean_stops` needs the new cluster state.
         if context.settings.single_shard:
             requested_failover.advance(context)
         if context.topology_changed:
@@ -433,6 +444,8 @@ class ClusterMachine:
         shard_data.advance(context)
         cluster_state.update_state(context)
         clean_stops.advance(context)
+
+        # 4. Announcements, which must show the outcome of all the rules above.
         pings.announce_changes(context)
         self._emit_changes()
 

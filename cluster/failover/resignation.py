@@ -62,14 +62,15 @@ def advance(context: FailoverContext) -> None:
     if is_attempt_pending or not _is_handover_due(context, state):
         return
     able = [node for node in successors.reachable_nodes(context) if _can_commit(context, node)]
-    if isinstance(choice := _choose(context, state, able), str):
+    if obstacle := _obstacle(context, state, able):
         state.disk_tests = 0
-        _report_obstacle(context, state, choice)
+        _report_obstacle(context, state, obstacle)
     elif state.disk_tests < DISK_TESTS and _depends_on_our_saves(context, state, able):
         state.disk_tests += 1
         context.persist()
     else:
-        _request_handover(context, state, choice)
+        successor = _choose(context, state, _candidates(context, state, able))
+        _request_handover(context, state, successor)
 
 
 def _is_handover_due(context: FailoverContext, state: Resignation) -> bool:
@@ -121,40 +122,57 @@ def _depends_on_our_saves(context: FailoverContext, state: Resignation, able: li
     In durable mode, a handover that is left half done stops reads. So we first try to save nodes.conf.
     """
     others = [node for node in able if not node.is_myself]
-    return context.is_durable and isinstance(_choose(context, state, others), str)
+    return context.is_durable and bool(_obstacle(context, state, others))
 
 
-def _choose(context: FailoverContext, state: Resignation, able: list[Node]) -> Node | str:
-    """The successor, or the reason to stay. Only the nodes in `able` take part."""
-    replicas = [node for node in context.myself.replicas if node in able]
-    healthy = {
-        node: report
-        for node in replicas
-        if (report := reports.of(context, node)) and report.health is Health.OK
-        if report.may_lead and not node.nofailover
-    }
-    offset = min(state.offset, context.offset)  # a new history starts again at 1
-    linked = {
-        node: each
-        for node, each in healthy.items()
-        if _is_linked(context, node) and node.replication_offset >= offset
-    }
-    if not (candidates := linked or _candidates_for_force(context, healthy)):
+def _obstacle(context: FailoverContext, state: Resignation, able: list[Node]) -> str:
+    """Explain why the nodes in `able` cannot complete a handover, or return an empty string."""
+    if not _candidates(context, state, able):
         return "no replica is healthy"
     if missing := successors.why_no_quorum(context, able):
-        return (
-            "too few voters can vote" if missing == successors.NO_MAJORITY else "too few nodes have its data"
-        )
-    confirming_nodes = len(replicas) - 1 + (context.myself in able)
-    if confirming_nodes < context.settings.durable_replicas:
+        lacks_voters = missing == successors.NO_MAJORITY
+        return "too few voters can vote" if lacks_voters else "too few nodes have its data"
+    shard = [node for node in (context.myself, *context.myself.replicas) if node in able]
+    future_replicas = len(shard) - 1
+    if future_replicas < context.settings.durable_replicas:
         return "too few nodes could confirm the writes of a new primary"
-    untried = {node: report for node, report in candidates.items() if node.id not in state.asked}
-    # A spare that has just joined may still be writing its files, and is no durable member yet.
-    members = {
-        node: each for node, each in untried.items() if each.members and node.id in each.members[0].ids
+    return ""
+
+
+def _candidates(context: FailoverContext, state: Resignation, able: list[Node]) -> dict[Node, HealthReport]:
+    """Return the replicas in `able` that may take over. Either all of them are linked, or none is."""
+    healthy = {}
+    for node in context.myself.replicas:
+        report = reports.of(context, node)
+        if report is None or node not in able or node.nofailover:
+            continue
+        if report.health is Health.OK and report.may_lead:
+            healthy[node] = report
+    offset = min(state.offset, context.offset)  # a new history starts again at 1
+    caught_up = {
+        node: report
+        for node, report in healthy.items()
+        if _is_linked(context, node) and node.replication_offset >= offset
     }
-    preferred = members if linked else {}
-    return successors.best_replica(preferred or untried or candidates, is_forced=not linked)
+    return caught_up or _candidates_for_force(context, healthy)
+
+
+def _choose(context: FailoverContext, state: Resignation, candidates: dict[Node, HealthReport]) -> Node:
+    """Return the best candidate, preferring those that we have not asked yet."""
+    is_forced = not any(_is_linked(context, node) for node in candidates)
+    untried = {node: report for node, report in candidates.items() if node.id not in state.asked}
+    if not untried:
+        return successors.best_replica(candidates, is_forced=is_forced)
+    # A spare that has just joined may still be writing its files, and is no durable member yet.
+    members = {node: report for node, report in untried.items() if _is_durable_member(node, report)}
+    if members and not is_forced:
+        return successors.best_replica(members, is_forced=False)
+    return successors.best_replica(untried, is_forced=is_forced)
+
+
+def _is_durable_member(node: Node, report: HealthReport) -> bool:
+    """Whether the node reports that it counts for its durable shard's quorums."""
+    return bool(report.members) and node.id in report.members[0].ids
 
 
 def _is_linked(context: FailoverContext, replica: Node) -> bool:
