@@ -1,4 +1,7 @@
-"""A temporary server that holds one snapshot at a time, so that the tool can read it with commands."""
+"""A temporary server that holds one snapshot at a time, so that the tool can read it with commands.
+
+The Python API reads snapshots in embedded/snapshots.py instead: without trio, and with the clock stopped.
+"""
 
 from __future__ import annotations
 
@@ -8,15 +11,12 @@ from contextlib import asynccontextmanager, closing
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-import trio
-
 from shoal.cli.embedded import Error, Server
+from shoal.cli.embedded.snapshots import wait_for_returned_pops
 from shoal.cli.errors import CliError
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.blocking import BlockingClient
 from shoal.cli.network.client import Client, Credentials, connected
-from shoal.cli.tasks import POLL_SECONDS
-from shoal.cli.topology.info import read_info
 
 _CONFIG = {"save": "", "databases": "256", "enable-debug-command": "local"}
 _SKIPPED_INDEXES = "skipping the data of the module type ft_index0"
@@ -51,16 +51,9 @@ class SnapshotServer:
         except CliError as problem:
             lines = self._node.log().removeprefix(earlier_log).splitlines()
             raise CliError(f"cannot load {snapshot}", lines[-1:] or [str(problem)]) from problem
-        await self._wait_for_returned_pops()
+        wait_for_returned_pops(self.client)
         self._loaded = snapshot
         self.skipped_indexes = _SKIPPED_INDEXES in self._node.log().removeprefix(earlier_log)
-
-    async def _wait_for_returned_pops(self) -> None:
-        """Wait until the snapshot's unacknowledged pops are back in their lists, as after a restart."""
-        while True:
-            if (await read_info(self.link, "all")).get("remembered_pops", "0") == "0":
-                return
-            await trio.sleep(POLL_SECONDS)
 
 
 @asynccontextmanager

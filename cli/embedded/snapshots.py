@@ -7,6 +7,7 @@ import os
 import secrets
 import subprocess
 import sys
+import time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import ExitStack, closing
 from pathlib import Path
@@ -21,10 +22,11 @@ from shoal.cli.local.state import LOG_FILE
 from shoal.cli.network.addresses import LOCAL_HOST, Address
 from shoal.cli.network.blocking import BlockingClient, Command, Frame
 from shoal.cli.supervisor.ports import reserve_port
-from shoal.cli.topology.info_fields import keys_by_database
+from shoal.cli.topology.info_fields import keys_by_database, parse_info
 from shoal.cluster.slots import key_slot
 
 _READER: Config = {"bind": LOCAL_HOST, "save": "", "databases": 256, "logfile": LOG_FILE}
+_POLL_SECONDS = 0.02
 
 
 class SnapshotContents(NamedTuple):
@@ -63,6 +65,7 @@ def read_snapshot(source: Path, directives: Mapping[str, str]) -> SnapshotConten
         if len(files) > 1:
             _merge(source, address, password)
         client = cleanup.enter_context(closing(reader.connect(None)))
+        wait_for_returned_pops(client)
         restore = ("FUNCTION", "RESTORE", client.call("FUNCTION", "DUMP").data, "REPLACE")
         return SnapshotContents(
             [restore] if client.call("FUNCTION", "LIST").items else [],
@@ -70,6 +73,15 @@ def read_snapshot(source: Path, directives: Mapping[str, str]) -> SnapshotConten
             {db: dict(_keys(client, db)) for db in keys_by_database(reader.info("INFO", "keyspace"))},
             next(_split_rules(client), ""),
         )
+
+
+def wait_for_returned_pops(client: BlockingClient) -> None:
+    """Wait until the unacknowledged pops of a loaded snapshot are back in their lists.
+
+    The node serves clients while it pushes them back, so an earlier read would miss elements.
+    """
+    while parse_info(client.call("INFO", "stats").text)["remembered_pops"] != "0":
+        time.sleep(_POLL_SECONDS)
 
 
 def _merge(source: Path, target: Address, password: str) -> None:

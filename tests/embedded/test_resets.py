@@ -12,6 +12,10 @@ from shoal.cli.embedded.faults import on_all_nodes
 from shoal.cli.embedded.group import reset_between_tests
 from shoal.cli.embedded.rules import Rule
 from shoal.cli.embedded.snapshots import all_commands
+from shoal.node.persistence.rdb_primitives import encode_string
+from shoal.node.server.jobs.pop_returns import POPS_PER_TURN
+from shoal.node.server.state.remembered_pops import FIELD as POPS_FIELD
+from shoal.node.server.state.remembered_pops import Pop
 from tests.embedded.projects import run_pytest, run_python
 from tests.optional import import_or_skip
 from tests.patience import DEADLINE_SECONDS
@@ -118,6 +122,16 @@ def test_the_backup_of_a_cluster_is_a_snapshot_too(tmp_path: Path) -> None:
         shoal.Server(snapshot=tmp_path / "backup"),
     ):
         assert rule.read() == []  # exploring and the cluster check would blame the application
+
+
+def test_all_unacknowledged_pops_of_a_snapshot_return_to_their_list(tmp_path: Path) -> None:
+    """A node returns them over many turns, and serves clients in between."""
+    jobs = [b"%d" % number for number in range(200 * POPS_PER_TURN)]
+    pops = [Pop(int(job), database=0, key=b"jobs", left=True, elements=(job,)) for job in jobs]
+    field = b"\xfa" + encode_string(POPS_FIELD) + encode_string(b" ".join(pop.text for pop in pops))
+    (tmp_path / "dump.rdb").write_bytes(b"REDIS0012" + field + b"\xff" + bytes(8))
+    with shoal.Server(snapshot=tmp_path / "dump.rdb") as server, server.client() as client:
+        assert client.lrange("jobs", 0, -1) == jobs
 
 
 def test_a_bad_snapshot_is_named(tmp_path: Path) -> None:
