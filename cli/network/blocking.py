@@ -4,6 +4,8 @@ Unlike client.py, it keeps the type of every reply and accepts replies of any si
 for anything. Memory still grows only with the bytes that arrive.
 
 hiredis cannot parse for it: it returns a simple string and a bulk string alike, and they print differently.
+Nor does it share the parser of replies.py, which must be able to stop after any byte. That makes strings
+and arrays about twice as slow, except on the fast path of short_replies.py, which drops their types.
 """
 
 from __future__ import annotations
