@@ -1,7 +1,7 @@
 """The RDB form of an array. The first array that is saved or loaded imports this module.
 
 It is the number of elements, then 0, or 1 and the index before the cursor, and then each
-element's index, kind and value. Source: payloads of Redis 8.8.
+element's index, kind and value. The *cursor* is where ARINSERT writes next. Source: payloads of Redis 8.8.
 """
 
 from __future__ import annotations
@@ -49,7 +49,7 @@ class ArrayReader:
                 value.cursor = _cursor(source)
                 self._count = count  # last, so that NeedMore restarts the whole header
             while len(value) < self._count:
-                if IS_COMPILED:
+                if IS_COMPILED:  # the fast path leaves at least one element for the lines below
                     read_array_elements(source, value.put, self._count - len(value) - 1)
                 before = source.position
                 if not value.put(_index(source), _element(source)):

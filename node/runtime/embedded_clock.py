@@ -154,7 +154,7 @@ class EmbeddedClock:
         return None
 
     def _has_input(self, fd: int) -> bool:
-        """Whether a client has sent something, directly or through a plain port."""
+        """Whether a client has sent something, directly or through the connection of a proxy (`is_link`)."""
         if (connection := self._reactor.connections.get(fd)) is None:
             return False
         session = connection.session

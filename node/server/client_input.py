@@ -210,7 +210,7 @@ class ClientInput:
     def _refuse_protocol(self, session: Session) -> None:
         """Report a protocol error and close the client, once all earlier commands have finished."""
         error = session.parser.error
-        if session.forwarding is not None:
+        if session.forwarding is not None:  # a client of the proxy: wait for the replies of other nodes
             session.forwarding.pause()
         if session.closing or session.blocked is not None:
             return

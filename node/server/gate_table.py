@@ -4,6 +4,8 @@ Clients' commands, queued commands and scripts' commands all pass this table, in
 not. `Gate` explains the columns. Compiled code leaves a command to Python if any gate closes it,
 except for a write that names none of the keys in flight.
 A gate that keeps a node from serving takes its `when` from `conditions/table.py`, so that operators see it.
+
+A client with `is_link` is the connection on which a node's proxy forwards its clients' commands.
 """
 
 from __future__ import annotations

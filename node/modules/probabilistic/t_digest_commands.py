@@ -1,4 +1,8 @@
-"""The TDIGEST commands."""
+"""The TDIGEST commands.
+
+A read needs compressed centroids, but must not change the replicated value. So it keeps them in a copy, the
+digest's *view*, which the next write adopts (see `t_digest.py`).
+"""
 
 from __future__ import annotations
 

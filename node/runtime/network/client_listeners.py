@@ -1,4 +1,14 @@
-"""Accepts clients, and rebinds the listening sockets when a port or `bind` changes."""
+"""Accepts clients, and rebinds the listening sockets when a port or `bind` changes.
+
+Besides `port` and `tls-port`, a cluster node can have three kinds of port:
+
+- The *plain* ports, with or without TLS, are those of the proxy for clients without cluster support.
+- On the *external* port, clients get the addresses that the nodes announce for them, as behind a NAT.
+- On the Sentinel port, the node answers as Redis Sentinel would.
+
+The nodes of a local cluster may all listen on one plain port. `shared_port/` then has that socket, and
+`unshared_port` returns 0 for it.
+"""
 
 from __future__ import annotations
 

@@ -437,7 +437,10 @@ class Reactor:
                 self._watch(connection)
 
     def handle_eof(self, connection: Connection) -> None:
-        """Handle EOF. Pending commands still run and get replies, but a blocked client is closed."""
+        """Handle EOF. Pending commands still run and get replies, but a blocked client is closed.
+
+        A session has `forwarding` if this node is its proxy, and sends its commands to their primaries.
+        """
         session = connection.session
         # With `at-least-once-pops`, an orderly close acknowledges the pops whose replies were delivered.
         may_acknowledge = session.unreceived_pops is not None and not (connection.at_eof or session.closing)

@@ -47,8 +47,8 @@ class Sockets:
     @property
     def kinds(self) -> list[str]:
         """The kinds of client socket, as the log names them."""
-        plain = sorted({"unix" if sock.family == socket.AF_UNIX else "tcp" for sock in self.clients})
-        return [*plain, "tls"] if self.tls else plain
+        without_tls = sorted({"unix" if sock.family == socket.AF_UNIX else "tcp" for sock in self.clients})
+        return [*without_tls, "tls"] if self.tls else without_tls
 
     def close(self) -> None:
         """Stop listening, and remove the file of the Unix socket."""

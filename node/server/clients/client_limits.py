@@ -175,7 +175,8 @@ class ClientLimits:
 
     def _limit_of(self, session: Session) -> BufferLimit:
         """Return the output buffer limit that applies to this client now."""
-        if session.is_link and session.subscriptions is None:  # it is read, and its clients have limits
+        # A proxy always reads its link to this node, and applies the limits to its own clients.
+        if session.is_link and session.subscriptions is None:
             return _NO_LIMIT
         if self._context.gates.shares_state and _may_lift_limits(session):
             return _NO_LIMIT

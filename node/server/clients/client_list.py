@@ -93,7 +93,7 @@ def flags_of(session: Session) -> str:
 def _is_blocked(session: Session) -> bool:
     """Whether CLIENT LIST shows the client as blocked.
 
-    A plain client also waits for commands that would not block on one server.
+    A client of the proxy waits for every forwarded command, but only a blocking command counts.
     """
     entry = session.last_entry
     if session.forwarding is None:

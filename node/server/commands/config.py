@@ -1,4 +1,8 @@
-"""CONFIG: reads and changes directives. The hooks in `node/server/apply_config.py` apply a change."""
+"""CONFIG: reads and changes directives. The hooks in `node/server/apply_config.py` apply a change.
+
+With `cluster-shared-state`, a directive can have one value for all nodes, which a majority must save.
+`cluster-layout`, the desired number of shards and replicas, spreads on the cluster bus instead.
+"""
 
 from __future__ import annotations
 

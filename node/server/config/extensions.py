@@ -93,7 +93,8 @@ def timer(*, every_ms: int, for_types: Collection[str] = ()) -> Callable[[TimerF
 
     It reads through its `Call`, and writes only with `Execute`. It should do a millisecond of work at most,
     and return True to be called again as soon as the clients have had their turn.
-    With `for_types`, it rests until the node gets data of one of them. A lazy function is then imported.
+    With `for_types`, it does not run until the node has data of one of these types. If the function is given
+    by name, as `lazy(module, name)`, its module is imported only then.
     """
     if every_ms <= 0:
         raise ValueError("the period of a timer must be positive")

@@ -99,6 +99,7 @@ class PopReturns:
         """Whether the database with this home slot is a hidden copy, which another shard serves.
 
         This asks the view, as routing does. The database itself is hidden a little later.
+        A database has a home slot if it lives on one shard, and migrates with that slot.
         """
         cluster = self._context.cluster
         if home_slot is None or cluster is None:

@@ -31,7 +31,11 @@ def basic_fields(keyspace: Keyspace) -> dict[bytes, bytes]:
 
 
 def snapshot_fields(context: ServerContext, stream: ReplicationStream) -> dict[bytes, bytes]:
-    """Return the fields for a snapshot taken now. Without a backlog, it has no meaningful position."""
+    """Return the fields for a snapshot taken now. Without a backlog, it has no meaningful position.
+
+    The other fields hold the state that belongs to no key, such as unacknowledged pops and the stages of
+    atomic slot migrations (their *handoffs*).
+    """
     fields = basic_fields(context.keyspace) | marker_fields(stream.marker)
     history = stream.history
     fields |= context.pops.snapshot_fields()

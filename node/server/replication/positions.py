@@ -2,6 +2,8 @@
 
 The ancestry is a list of *segments*, one for each replication ID under which the dataset was written. The
 newest one is the *tip*. A segment's *tail* is the number of its last writes whose offsets are unknown.
+A *fork* is the offset at which one ID ends and the next begins. In durable mode, a segment also has the term
+and the sequence number of its last writes, its *marker*.
 
 Nothing here runs per write. Each tick compares the number of changes, and the backlog is read only on demand.
 
@@ -167,13 +169,17 @@ class Positions:
     # --- a new replication ID ----------------------------------------------------------------------
 
     def resumed(self, replid: str, fork: int | None) -> None:
-        """Handle a partial resync under `replid`. Up to `fork`, the stream still is that of our old ID."""
+        """Handle a partial resync under `replid`. Up to `fork`, the stream still is that of our old ID.
+
+        Other servers and earlier releases do not report the fork. The ancestry then starts anew: if it ended
+        the old ID at our own offset, the writes from there to the real fork would seem to be missing here.
+        """
         self._sample()
         self._has_served = True
         if replid == self._history.replid:
             return
         self._in_backlog.add(replid)
-        if fork is None:  # our old segments would seem to end too early
+        if fork is None:
             self._ancestors.clear()
             self._next = None
             self._tip = Segment(replid, self._history.offset, self._tip.written)

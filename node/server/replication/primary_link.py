@@ -1,6 +1,8 @@
 """A replica's link to its primary: connects, routes the input, acknowledges and reconnects.
 
 A snapshot goes to `full_sync_receiver.py`, and the replication stream to `applier.py`.
+The handshake offers the age of our data, its *stamp* (`stamps.py`). In durable mode, each acknowledgment
+confirms the last *marker*, the sequence number that the primary has given to its writes (`marker_log.py`).
 """
 
 from __future__ import annotations

@@ -1,4 +1,8 @@
-"""The primary's side of PSYNC: admits replicas, chooses partial resync or full sync, and drops dead ones."""
+"""The primary's side of PSYNC: admits replicas, chooses partial resync or full sync, and drops dead ones.
+
+A replica may report the age of its data as a *stamp*: a config epoch and a time (`stamps.py`). In durable
+mode, the stream has *markers*, which number the writes of a term (`marker_log.py`).
+"""
 
 from __future__ import annotations
 
@@ -155,7 +159,7 @@ class PsyncServer:
         return theirs.epoch > max(me.config_epoch, ours.epoch if ours else 0)
 
     def _would_mix_databases(self, replica: Replica) -> bool:
-        """Whether the replica is a cluster member that does not run Shoal, while whole databases are in use.
+        """Whether the replica is a cluster member that does not run Shoal, while databases above 0 are used.
 
         Redis ignores a SELECT in cluster mode, so it would write all keys to database 0, and could then take
         over. Only its address tells it from a standalone replica, which is welcome.

@@ -1,4 +1,12 @@
-"""Connects the parts of replication, and switches the node between primary and replica."""
+"""Connects the parts of replication, and switches the node between primary and replica.
+
+Four of the parts keep metadata with the dataset, by which its copies are compared:
+
+- `provenance`: its shard and its first replication ID.
+- `positions`: each replication ID under which it was written, and up to which offset.
+- `stamps`: the config epoch and the time of its last writes.
+- `markers`: in durable mode, the term and the sequence number of its last writes.
+"""
 
 from __future__ import annotations
 

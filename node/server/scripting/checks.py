@@ -1,4 +1,8 @@
-"""The checks before a script starts, and before each of its commands."""
+"""The checks before a script starts, and before each of its commands.
+
+A *whole* database lives on one shard, the owner of its *home slot*. Scripts run there as on a standalone
+server.
+"""
 
 from __future__ import annotations
 

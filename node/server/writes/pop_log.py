@@ -11,6 +11,10 @@ with its client. A lost receipt only repeats it.
 
 Records and receipts are arguments of REPLCONF GETACK, and a snapshot has its records in an auxiliary field.
 Other servers ignore both. A node without the directive writes no record, but honors those of its primary.
+
+A node may also be a proxy for clients without cluster support (`plain/`). Such a client's session has
+`forwarding`, and the records of its pops are on the primary that ran them. There, the proxy's connection is a
+*link*.
 """
 
 from __future__ import annotations
@@ -104,9 +108,8 @@ class PopLog(KeyObserver):
     def _acknowledge_sent(self, session: Session) -> None:
         """Settle the client's pops whose replies have left the output buffer.
 
-        A plain client's go to their owner.
-
-        Input says nothing about a reply that is still here: the client may be pipelining.
+        Input says nothing about a reply that is still here: the client may be pipelining. A proxy passes the
+        receipt on to the primary that has the records.
         """
         pops = session.unreceived_pops
         assert pops is not None
@@ -147,7 +150,8 @@ class PopLog(KeyObserver):
     def step_down(self) -> None:
         """After a demotion, treat all records as abandoned.
 
-        Only the new primary's receipts count from now on.
+        Only the new primary's receipts count from now on. The clients of this node's proxy keep their pops,
+        because their receipts go to whichever node is the primary.
         """
         self.unwritten_receipts.clear()
         self.abandoned.clear()

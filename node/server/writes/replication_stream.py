@@ -44,7 +44,7 @@ class ReplicationStream:
 
         # Durable mode
         self.marker: Marker | None = None
-        """The last marker in the dataset's history."""
+        """In durable mode, the stream's last marker: an entry that numbers the writes before it."""
         self.needs_marker = False
         self.has_new_replica = False
         """Whether the next marker must be sent in full, because a replica may have ignored earlier ones."""

@@ -1,4 +1,7 @@
-"""The commands that change the catalog."""
+"""The commands that change the catalog of index definitions and aliases.
+
+With `has_own_data`, the database has a catalog to itself. Otherwise it uses that of database 0.
+"""
 
 from __future__ import annotations
 

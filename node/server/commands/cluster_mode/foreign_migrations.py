@@ -3,7 +3,8 @@
 How it arises: the stream has the keys of an import long before the shard owns their slots.
 What goes wrong without the rule: a replica that takes over keeps half of an import. If the slots come later,
 keys that were deleted meanwhile exist again.
-The rule: each record becomes a handoff. That hides the keys, and a promoted replica deletes them.
+The rule: each record becomes a `Handoff`, in which Shoal saves the stage of its own migrations. That hides
+the keys, and a promoted replica deletes them.
 """
 
 from __future__ import annotations

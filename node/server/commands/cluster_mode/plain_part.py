@@ -1,4 +1,7 @@
-"""PLAIN-PART: one node's part of a plain client's command for all nodes. See `plain/fan_out.py`."""
+"""PLAIN-PART: one node's part of a command that a proxy sends to all nodes. See `plain/fan_out.py`.
+
+The proxy serves *plain* clients, those without cluster support. A *link* is its connection to this node.
+"""
 
 from __future__ import annotations
 
