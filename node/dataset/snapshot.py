@@ -192,7 +192,10 @@ class SnapshotIterator:
         return sum(self._sink.add(index, *record) for record in strings.records())
 
     def _write(self, index: int, record: Record, *, is_early: bool = False) -> int:
-        """Write a key and return its size. A large value is only queued and held, which gives 0."""
+        """Write a key and return its size. A large value is only queued and held, which gives 0.
+
+        `is_early` says that the key is written ahead of the cursor, because a command is about to change it.
+        """
         key, value, expiry_ms, access = record
         self._keys_written += 1
         if not self._is_large(value):

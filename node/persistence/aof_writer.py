@@ -85,7 +85,10 @@ class AofWriter:
 def commands_for(
     key: bytes, value: Value, expiry_ms: int | None, *, pads_listpacks: bool = False
 ) -> Iterator[Command]:
-    """Return the commands that create a key that does not exist."""
+    """Return the commands that create a key that does not exist.
+
+    A type without such commands gets a RESTORE. `listpack.py` explains the padding of its payload.
+    """
     commands = codec_of(value).commands(key, value)
     if commands is None:
         commands = iter([(b"RESTORE", key, b"0", dump(value, pads_listpacks=pads_listpacks))])

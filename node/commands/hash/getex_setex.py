@@ -190,7 +190,10 @@ class _Request:
 def _parse_request(
     name: str, args: Sequence[bytes], now_ms: int, *, with_key_condition: bool = False
 ) -> _Request:
-    """Parse the options and the FIELDS list of HGETEX or HSETEX, in any order."""
+    """Parse the options and the FIELDS list of HGETEX or HSETEX, in any order.
+
+    `with_key_condition` also accepts NX and XX, which test whether the key exists.
+    """
     has_values = name == "hsetex"
     without_time = b"KEEPTTL" if has_values else b"PERSIST"
     request = _Request()

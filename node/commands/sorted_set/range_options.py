@@ -67,6 +67,7 @@ def parse_query(
     """Parse `start stop [BYSCORE | BYLEX] [REV] [LIMIT offset count] [WITHSCORES]`.
 
     `by` and `reverse` are implied by the command's name. None leaves them to the options.
+    `storing` is for ZRANGESTORE, which takes no WITHSCORES.
     """
     offset = 0
     limit = -1

@@ -95,7 +95,10 @@ def watch_fields(database: HashStore, key: bytes, value: Value) -> None:
 def live_fields(
     database: HashStore, key: bytes, value: ExpiringHash, *, deletes_all: bool = False
 ) -> HashValue | LiveFields | None:
-    """Return the hash, or None if it is empty, or a view if it still has expired fields."""
+    """Return the hash, or None if it is empty, or a view if it still has expired fields.
+
+    A node that may delete expired fields first deletes a batch of them, or with `deletes_all` every one.
+    """
     keyspace = database.keyspace
     if keyspace.deletes_expired:
         value, _ = _expire_fields(database, key, value, inf if deletes_all else EXPIRED_PER_ACCESS)

@@ -59,6 +59,7 @@ _SAFE_DIGITS = 19
 
 
 def json_arrlen(call: Call, key: bytes, written: bytes = b".", *ignored: bytes) -> Reply:
+    """JSON.ARRLEN: return the length of each matching array. Only a legacy path accepts a missing key."""
     path = path_of(written)
     document = read(call, key)
     if not path.is_legacy:

@@ -339,6 +339,7 @@ def json_strlen(call: Call, key: bytes, written: bytes = b".", *ignored: bytes) 
 
 
 def json_objlen(call: Call, key: bytes, written: bytes = b".", *ignored: bytes) -> Reply:
+    """JSON.OBJLEN: return the number of members of each matching object."""
     path = path_of(written)
     document = read(call, key)
     if not path.is_legacy:
@@ -353,6 +354,7 @@ def json_objlen(call: Call, key: bytes, written: bytes = b".", *ignored: bytes) 
 
 
 def json_objkeys(call: Call, key: bytes, written: bytes = b".", *ignored: bytes) -> Reply:
+    """JSON.OBJKEYS: return the names in each matching object. A path that searches has a budget of work."""
     path = path_of(written)
     document = read(call, key)
     if path.route is not None and not path.is_legacy:

@@ -138,6 +138,7 @@ def _result(call: Call, operation: Operation, old: bytes, operand: float) -> byt
 
 
 def json_toggle(call: Call, key: bytes, written: bytes, *ignored: bytes) -> Reply:
+    """JSON.TOGGLE: negate each matching boolean. A JSONPath gets the new values as 1 or 0."""
     path = path_of(written)
     document = existing(for_change(call, key))
     route = path.route

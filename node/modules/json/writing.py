@@ -386,6 +386,7 @@ def _merged(patch: Node, node: Node) -> Node:
 
 
 def json_del(call: Call, key: bytes, written: bytes = b".", *ignored: bytes) -> Reply:
+    """JSON.DEL: delete the matching values, and return their number. The root deletes the key."""
     path = path_of(written)
     document = _document(call, key, path)
     if document is None:

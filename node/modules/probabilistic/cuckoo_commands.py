@@ -271,6 +271,7 @@ def _existing(call: Call, key: bytes) -> CuckooFilter:
 
 
 def info(call: Call, key: bytes) -> Reply:
+    """CF.INFO: return the filter's parameters and counters, as a map."""
     cuckoo = _existing(call, key)
     tables = cuckoo.tables
     fields: dict[str, Reply] = {

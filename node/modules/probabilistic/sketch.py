@@ -141,6 +141,7 @@ def position_of(keyword: bytes, options: Iterable[bytes]) -> int | None:
 
 
 def as_info(fields: dict[str, Reply]) -> Reply:
+    """Return the reply of a command such as CF.INFO: a map whose names are simple strings."""
     return {_as_status(name): value for name, value in fields.items()}
 
 

@@ -241,6 +241,10 @@ def trimmed_mean(call: Call, key: bytes, low_cut: bytes, high_cut: bytes) -> Rep
 
 
 def info(call: Call, key: bytes) -> Reply:
+    """TDIGEST.INFO: return the digest's parameters and counters, as a map.
+
+    After a read, it describes the view, because in Redis that read would have compressed the digest.
+    """
     digest = _read(call, key)
     centroids = digest.view or digest.centroids
     capacity = centroid_loops.capacity_for(digest.compression)

@@ -52,6 +52,7 @@ def reversed_range(call: Call, key: bytes, start: bytes, end: bytes, *words: byt
 
 
 def info(call: Call, key: bytes, *words: bytes) -> Reply:
+    """TS.INFO: return the settings and statistics of a series. DEBUG adds those of each chunk."""
     if len(words) > 1:
         raise wrong_arity("ts.info")
     series = as_series(call.db.read(key))

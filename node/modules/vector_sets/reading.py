@@ -74,6 +74,7 @@ def embedding(call: Call, key: bytes, name: bytes, *options: bytes) -> Reply:
 
 
 def info(call: Call, key: bytes) -> Reply:
+    """VINFO: return the parameters of a set and its HNSW graph, or a null for a missing key."""
     vectors = call.db.read_as(key, VectorSet)
     if vectors is None:
         return NULL_ARRAY

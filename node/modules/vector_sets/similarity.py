@@ -96,6 +96,7 @@ def _parse_query(vectors: VectorSet, args: Sequence[bytes]) -> tuple[bytes, Sequ
 
 
 def _parse_options(args: Sequence[bytes], budget: Budget) -> _Options:
+    """Parse the options of VSIM. The work of its FILTER is charged to `budget`."""
     options = _Options()
     words = iter(args)
     for text in words:

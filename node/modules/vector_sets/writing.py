@@ -75,6 +75,7 @@ def add(call: Call, key: bytes, *args: bytes) -> Reply:
 
 
 def _parse_options(args: Sequence[bytes]) -> _Options:
+    """Parse the options of VADD that follow the element."""
     options = _Options()
     position = 0
     while position < len(args):

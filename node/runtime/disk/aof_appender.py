@@ -161,7 +161,7 @@ class AofAppender:
         self.server.aof.current_size += size
 
     def flush(self, *, force: bool = False) -> None:
-        """Write the buffer, unless a late fsync postpones that."""
+        """Write the buffer, unless a late fsync postpones that. With `force`, it is never postponed."""
         state = self.server.aof
         data = self._unwritten
         increment = self.increment

@@ -93,7 +93,10 @@ class NodesFileSaves:
         cluster.save_now = self.save_now
 
     def ask(self, *, fsync: bool, in_background: bool = False) -> None:
-        """Request a save, unless the one for an earlier step of the same batch has covered this step."""
+        """Request a save, unless the one for an earlier step of the same batch has covered this step.
+
+        With `in_background`, the fsync runs in a thread, and only migrations wait for it.
+        """
         if self._durable_version == self.cluster.view_version:
             return
         self.is_due = True
@@ -113,10 +116,15 @@ class NodesFileSaves:
         self.is_due = self.must_be_durable = True
 
     def admit(self, effect: ServerEffect) -> ServerEffect | None:
-        """Save first if the effect depends on it. Returns the part that is safe to perform, if any."""
+        """Save first if the effect depends on it. Returns the part that is safe to perform, if any.
+
+        If the save fails, a promotion with `may_undo` (an election outside durable mode) is rolled back.
+        A failed save is not retried here, but in `end_turn`. Packets that are already queued may still
+        announce that promotion, so they must be limited to the saved state too.
+        """
         if isinstance(effect, INDEPENDENT):
             return effect
-        if self._unsaved is None:  # a retry ends the turn, because queued packets may show an undone win
+        if self._unsaved is None:
             self.save_if_durable()
         if self._unsaved is None:
             return effect

@@ -85,6 +85,7 @@ class Dialing:
 
 
 def _begin(route: Route) -> socket.socket:
+    """Start a non-blocking connect, and return its socket. Raises OSError if it fails at once."""
     sock = socket.socket(route.family, socket.SOCK_STREAM)
     try:
         sock.setblocking(False)

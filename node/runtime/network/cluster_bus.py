@@ -321,6 +321,7 @@ class Bus:
     def _finish_dialing(
         self, link: BusLink, dialing: Dialing, sock: socket.socket, events: int
     ) -> Iterator[Event]:
+        """Handle the end of a connect: try the next route if it has failed, or else authenticate or open."""
         self._unregister(sock)
         link.cancel_opening = None
         if not dialing.has_connected(sock):
@@ -347,6 +348,7 @@ class Bus:
     async def _authenticate(
         self, guard: BusGuard, link: BusLink, scope: trio.CancelScope, sock: socket.socket, host: str | None
     ) -> None:
+        """Authenticate the peer, and then open the link. `host` is None for an inbound link."""
         with scope:
             try:
                 sock, link.signer = await guard.authenticate(sock, host)

@@ -204,7 +204,7 @@ class Reactor:
             began_ns = perf_counter_ns()
             self.turn(ready)
             elapsed_ns = perf_counter_ns() - began_ns
-            server.statistics.time_turns(elapsed_ns, elapsed_ns)
+            server.statistics.time_turns(elapsed_ns, elapsed_ns)  # the total, and the longest turn
         return lingers
 
     # --- a turn ------------------------------------------------------------------------------------

@@ -50,7 +50,7 @@ class OtherTasks(trio.abc.Instrument):
     def after_task_step(self, task: trio.lowlevel.Task) -> None:
         if task is not self._reactor:
             elapsed_ns = perf_counter_ns() - self._began_ns
-            self._statistics.time_turns(elapsed_ns, elapsed_ns)
+            self._statistics.time_turns(elapsed_ns, elapsed_ns)  # the total, and the longest turn
 
 
 def _trio_epoll_fd(task: trio.lowlevel.Task) -> int | None:

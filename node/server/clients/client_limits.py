@@ -80,7 +80,10 @@ class ClientLimits:
         return len(self._context.sessions) - len(self.reserve.sessions) >= self._context.config.maxclients
 
     def refusal(self, address: str, *, may_use_reserve: bool = False) -> bytes | None:
-        """The error for a connection that must be rejected, or None. Counts the rejection."""
+        """The error for a connection that must be rejected, or None. Counts the rejection.
+
+        With `may_use_reserve`, it may take one of the few connections that are reserved above `maxclients`.
+        """
         error: bytes | None = None
         if self.is_full and not (
             self._close_oldest_unauthenticated() or (may_use_reserve and self.reserve.make_room())

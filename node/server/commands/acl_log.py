@@ -37,6 +37,7 @@ def acl_log(session: ServerSession, *args: bytes) -> Reply:
 
 
 def _describe(entry: LogEntry, now_ms: int) -> Reply:
+    """Return one entry of the reply to ACL LOG."""
     return {
         b"count": entry.count,
         b"reason": entry.reason.name.lower().replace("_", "-").encode(),

@@ -209,7 +209,10 @@ def config_rewrite(session: ServerSession) -> Reply:
 
 
 def rewrite_config(server: Server, *, with_defaults: bool = False) -> Reply:
-    """Write the running configuration to its file."""
+    """Write the running configuration to its file, with the ACL users unless they have their own.
+
+    `with_defaults` also writes the directives that have their default value.
+    """
     config = server.config
     if config.file is None:
         raise CommandError("ERR The server is running without a config file")
@@ -221,10 +224,12 @@ def rewrite_config(server: Server, *, with_defaults: bool = False) -> Reply:
         )
     except OSError as error:
         raise CommandError(f"ERR Rewriting config file: {error.strerror}") from None
+    # The next start must not take what was written for an operator's edit, and apply it to all nodes.
     if server.cluster is not None and config.cluster_layout is not None:
         server.cluster.step(LayoutRewritten(config.cluster_layout))
     if config.cluster_enabled:
         server.shared_state.config_edits.note_rewrite(server.acl.users)
+    # Log the directives and ACL rules that would keep Redis or Valkey from starting with this file.
     for hint in hints_about(text):
         server.effects.append(LogLine(Level.NOTICE, f"{config.file} has {hint}."))
     if users:

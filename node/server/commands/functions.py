@@ -195,6 +195,7 @@ def function_list(session: ServerSession, *options: bytes) -> Reply:
 
 
 def _describe(library: Library, *, with_code: bool) -> Reply:
+    """Return one library's entry in the reply to FUNCTION LIST."""
     functions: list[Reply] = [
         {
             b"name": function.name,

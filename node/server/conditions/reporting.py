@@ -53,6 +53,7 @@ class ConditionLog:
         """Has an entry for each condition of the last sample."""
 
     def tick(self, steady_ms: int) -> None:
+        """Log each condition that has lasted for two samples in a row, and later its end."""
         if steady_ms < self._next_sample_ms:
             return
         self._next_sample_ms = steady_ms + LOG_INTERVAL_MS

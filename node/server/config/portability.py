@@ -42,7 +42,10 @@ def hints(names: Iterable[str]) -> list[str]:
 
 
 def data_hint(keyspace: Keyspace, *, as_rdb: bool = True) -> str | None:
-    """Return a log message if some servers could not load a file with this dataset."""
+    """Return a log message if some servers could not load a file with this dataset.
+
+    The file is a snapshot, or without `as_rdb` an AOF of commands.
+    """
     if needs_redis_8_8(keyspace):
         return "The file will have values of Redis 8.8: older versions of Redis and Valkey cannot load it."
     if not has_expiring_fields(keyspace):

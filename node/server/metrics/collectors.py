@@ -73,6 +73,7 @@ def _primary_link(info: Mapping[str, str]) -> Iterator[Metric]:
 
 
 def _replicas(server: Server) -> Iterator[Metric]:
+    """Yield the acknowledged offset and the lag of each attached replica."""
     offsets = _gauge("connected_slave_offset_bytes", "The offset that a replica has acknowledged.")
     lags = _gauge("connected_slave_lag_seconds", "The time since a replica last reported.")
     for replica in server.replication.stream.attached:
@@ -117,6 +118,7 @@ def _databases(server: Server) -> Iterator[Metric]:
 
 
 def _commands(server: Server) -> Iterator[Metric]:
+    """Yield the counters of INFO commandstats and errorstats."""
     calls = _counter("commands_total", "Calls of a command.")
     seconds = _counter("commands_duration_seconds_total", "The time spent in a command.")
     rejected = _counter("commands_rejected_calls_total", "Calls that were refused before they ran.")

@@ -174,7 +174,10 @@ class PlainClient(ClientPipeline):
         self.receipts.received(count)
 
     def answer(self, reply: bytes, *, is_pushed: bool = False) -> None:
-        """Reply to the running command from here, after the earlier ones."""
+        """Reply to the running command from here, after the earlier ones.
+
+        With `is_pushed`, as for the confirmation of SUBSCRIBE, CLIENT REPLY does not suppress it.
+        """
         request = Request(b"", slot=0, may_write=False)
         request.reply = reply
         self._enqueue(Operation([request], is_pushed=is_pushed))

@@ -212,6 +212,7 @@ class Functions:
         return library
 
     def _function(self, registered: RegisteredFunction) -> Function:
+        """Build a `Function` from the arguments of a library's call to `redis.register_function`."""
         flags = ScriptFlag.NONE
         for name in registered.flags:
             flags |= FLAG_NAMES[name]

@@ -83,6 +83,7 @@ def _enclose(outer: Any, inner: Any, *, has_many_edges: bool = False) -> Mask:
 
     Rounding puts a point of an edge on either side of it, so the library's answer is corrected in two cases.
     A point must be clear of the border, and a polygon may stick out by a sliver.
+    With `has_many_edges`, the exact distance is measured only for points that are near the border.
     """
     spherely = library(b"SPHERICAL")
     mask: Mask = spherely.contains(outer, inner)

@@ -149,7 +149,10 @@ class ScatterGather:
         return [self._build_request(node, 0) for node in view.nodes.values() if is_working_primary(node)]
 
     def _build_request(self, node: Node, slots: int, *, is_asking: bool = False) -> ShardRequest:
-        """Build the request for some slots, and mark them as asked."""
+        """Build the request for some slots, and mark them as asked.
+
+        With `is_asking`, the node also answers for slots that it is importing, as after ASKING.
+        """
         self._unasked = without(self._unasked, slots)
         answered = [key for slot, keys in self._answered_keys.items() if slots >> slot & 1 for key in keys]
         scope = Scope(slots, is_asking, *self._patterns, answered)
