@@ -177,7 +177,7 @@ class Server:
         self.pubsub = PubSub(self.client_eviction)
         self.sentinel_pubsub = PubSub(self.client_eviction)
         self.tracking = Tracking(context, self.client_eviction)
-        self.replies = Replies(context, self.command_logs, self.tracking, self.pubsub, self._refuse_reply)
+        self.replies = Replies(context, self.command_logs, self.tracking, self.pubsub, self._log_stray_reply)
         self.blocked = BlockedClients(context, self.replies, self.run_pending)
         self.postponed = PostponedCommands(context, self.blocked)
         self.failed_proxies = FailedProxies(context)
@@ -288,9 +288,9 @@ class Server:
             self.cluster.open_slots_copied(auxiliary.get(open_slot_encoding.FIELD, b""))
             self.slot_migrations.journal.copy(auxiliary.get(HANDOFFS_FIELD, b""))
 
-    def _refuse_reply(self, session: Session, entry: CommandEntry | None, reply: Reply) -> None:
+    def _log_stray_reply(self, session: Session, entry: CommandEntry | None, reply: Reply) -> None:
         """Log that a replica's command has a reply, which would corrupt its replication stream."""
-        self.replication.psync_server.refuse_reply(session, entry, reply)
+        self.replication.psync_server.log_stray_reply(session, entry, reply)
 
     # --- turns -------------------------------------------------------------------------------------
 

@@ -152,7 +152,7 @@ def _precede(bucket: bucket_loops.Bucket, reader: Reader) -> None:
     """Give an empty bucket the sample before it. For NaN, take the last number in that sample's bucket."""
     previous = reader.before(bucket.start)
     if previous is not None and isnan(previous[1]):
-        previous = reader.first_number(bucket.start_of(previous[0]), previous[0], True)
+        previous = reader.first_non_nan(bucket.start_of(previous[0]), previous[0], is_reversed=True)
     if previous is not None:
         bucket.precede(*previous)
 

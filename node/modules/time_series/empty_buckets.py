@@ -111,8 +111,8 @@ def _ends_of_line(reader: Reader, query: RangeQuery, kind: int) -> tuple[int, ..
     """Return the part of the range in which a time-weighted average exists, even between two samples."""
     if bucket_loops.AGGREGATORS[kind] != b"twa":
         return ()
-    first = reader.first_number(0, MAX_TIME)
-    last = reader.first_number(0, MAX_TIME, True)
+    first = reader.first_non_nan(0, MAX_TIME)
+    last = reader.first_non_nan(0, MAX_TIME, is_reversed=True)
     if first is None or last is None:
         return ()
     low = max(query.low, first[0])
@@ -125,8 +125,8 @@ def _interpolated(reader: Reader, query: RangeQuery, ends: Sequence[int]) -> arr
     low = query.low
     high = query.high
     duration = _grid_of(query)[0]
-    before = reader.first_number(0, max(min(ends[0], ends[-1]) - duration, low) - 1, True)
-    after = reader.first_number(min(max(ends[0], ends[-1]), high + 1), MAX_TIME)
+    before = reader.first_non_nan(0, max(min(ends[0], ends[-1]) - duration, low) - 1, is_reversed=True)
+    after = reader.first_non_nan(min(max(ends[0], ends[-1]), high + 1), MAX_TIME)
     if before is None or after is None:
         return array("d", [nan]) * len(ends)
     return bucket_loops.mean_heights(array("Q", ends), duration, low, high, *before, *after)

@@ -262,12 +262,12 @@ def _group_of(series: Series, grouping: Grouping) -> bytes | None:
 def _by_series(call: Call, rows: list[Any], query: RangeQuery) -> Reply:
     """Build the reply with one entry for each series. In RESP3, each also names the aggregators."""
     resp = call.protocol
-    endings = [encode_samples(row[2], row[3], resp) for row in rows]
+    samples = [encode_samples(times, values, resp) for _, _, times, values in rows]
     if resp != 3:
-        return series_reply(resp, rows, endings)
+        return series_reply(resp, rows, samples)
     names = [bucket_loops.AGGREGATORS[kind] for kind in query.aggregation.kinds] if query.aggregation else []
-    facts = encode_reply({b"aggregators": names}, 3)
-    return series_reply(resp, rows, [facts + ending for ending in endings], 2)
+    aggregators = encode_reply({b"aggregators": names}, resp)
+    return series_reply(resp, rows, [aggregators + each for each in samples], elements_after_labels=2)
 
 
 def _by_group(
@@ -277,8 +277,8 @@ def _by_group(
     groups: dict[bytes, list[Any]] = {}
     for row in rows:
         groups.setdefault(row[1], []).append(row)
-    heads = []
-    endings = []
+    names_and_labels = []
+    after_labels = []
     kind = bucket_loops.AGGREGATORS.index(grouping.reducer)
     resp = call.protocol
     for value, members in sorted(groups.items()):
@@ -288,12 +288,13 @@ def _by_group(
             (b"__reducer__", grouping.reducer),
             (b"__source__", b",".join(keys)),
         )
-        facts = b""
+        metadata = b""
         if resp == 3:
-            facts = encode_reply({b"reducers": [grouping.reducer]}, 3) + encode_reply({b"sources": keys}, 3)
+            metadata = encode_reply({b"reducers": [grouping.reducer]}, resp)
+            metadata += encode_reply({b"sources": keys}, resp)
             labels = labels[:1] if shown.has_all else labels
         times = array("Q", b"".join(all_times))
         values = array("d", b"".join(all_values))
-        heads.append((b"%b=%b" % labels[0], shown.of(labels)))
-        endings.append(facts + encode_samples(*reduced(times, values, kind, query), resp))
-    return series_reply(resp, heads, endings, 3 if resp == 3 else 1)
+        names_and_labels.append((b"%b=%b" % labels[0], shown.of(labels)))
+        after_labels.append(metadata + encode_samples(*reduced(times, values, kind, query), resp))
+    return series_reply(resp, names_and_labels, after_labels, elements_after_labels=3 if resp == 3 else 1)

@@ -51,9 +51,13 @@ def by_key(call: Call, rows: Iterable[tuple[bytes, list[Reply]]]) -> Reply:
     return Pairs(list(rows)) if call.protocol == 3 else [[key, *row] for key, row in rows]
 
 
-def series_reply(resp: int, rows: Sequence[Sequence[Any]], endings: list[bytes], size: int = 1) -> Reply:
-    """Like `by_key`, for rows that begin with a key and labels. An ending has `size` further elements.
+def series_reply(
+    resp: int, rows: Sequence[Sequence[Any]], after_labels: list[bytes], elements_after_labels: int = 1
+) -> Reply:
+    """Like `by_key`, for rows that begin with a key and labels. `after_labels` has the rest of each, encoded.
 
     The reply is built as bytes, because an `Encodable` in each row would cost more than reading it.
     """
-    return Encodable.of_parts([sample_text_loops.frame_series(rows, endings, size, resp)])
+    return Encodable.of_parts(
+        [sample_text_loops.frame_series(rows, after_labels, elements_after_labels, resp)]
+    )

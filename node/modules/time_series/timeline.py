@@ -178,8 +178,8 @@ class Reader(range_loops.ChunkReader):
         at = bisect_left(times, time)
         return times[at], values[at]
 
-    def first_number(self, low: int, high: int, is_reversed: bool = False) -> Sample | None:
-        """Return the first sample of a range that is not NaN."""
+    def first_non_nan(self, low: int, high: int, is_reversed: bool = False) -> Sample | None:
+        """Return the first sample of a range that is not NaN, or with `is_reversed` the last."""
         near = self.before(high + 1) if is_reversed else self.at_or_after(low)
         if near is None or not low <= near[0] <= high:
             return None
@@ -190,8 +190,8 @@ class Reader(range_loops.ChunkReader):
     def neighbor(self, bucket: bucket_loops.Bucket, is_later: bool) -> Sample | None:
         """Return the nearest sample that is not NaN after or before the queried part of a bucket."""
         if is_later:
-            return self.first_number(min(bucket.end, bucket.latest + 1), MAX_TIME)
-        return self.first_number(0, max(bucket.start, bucket.earliest) - 1, True)
+            return self.first_non_nan(min(bucket.end, bucket.latest + 1), MAX_TIME)
+        return self.first_non_nan(0, max(bucket.start, bucket.earliest) - 1, is_reversed=True)
 
     def count_near(self, low: int, high: int) -> int:
         """Return the number of samples in the chunks of a range, which is what reading it costs."""

@@ -314,7 +314,7 @@ class PsyncServer:
         name = self.replica_of(session).name
         self._context.log(Level.WARNING, f"Replica {name} asks for synchronization but with a wrong offset")
 
-    def refuse_reply(self, session: Session, entry: CommandEntry | None, reply: Reply) -> None:
+    def log_stray_reply(self, session: Session, entry: CommandEntry | None, reply: Reply) -> None:
         """Log that a replica sent a command with a reply, which would corrupt the replication stream."""
         log = self._context.log
         if isinstance(reply, CommandError):

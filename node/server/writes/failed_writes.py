@@ -56,7 +56,7 @@ class PlugInCalls:
         self._context = context
         self._keyspace = context.keyspace
         self._propagation = propagation
-        self._marker = ChangingKeys()
+        self._dummy_snapshot = ChangingKeys()
 
     def guard(self, entries: Iterable[CommandEntry]) -> None:
         """Route the handlers of plug-ins through `call`. Built-in commands pay nothing for it."""
@@ -94,14 +94,14 @@ class PlugInCalls:
         flush, a swap, or a change outside of keys.
         """
         keyspace = self._keyspace
-        marker = self._marker
+        dummy_snapshot = self._dummy_snapshot
         changes = keyspace.changes
         stores = list(map(_store_of, keyspace.databases))
         module_data_changes = keyspace.module_data_changes
         touched: dict[tuple[int, bytes], None] = {}
         outer = keyspace.changing_keys
         keyspace.changing_keys = touched
-        keyspace.snapshots.append(marker)
+        keyspace.snapshots.append(dummy_snapshot)
         try:
             return work(*arguments)
         except MemoryError as error:
@@ -116,7 +116,7 @@ class PlugInCalls:
             self._record_keys(session, list(touched))
             raise
         finally:
-            keyspace.snapshots.remove(marker)
+            keyspace.snapshots.remove(dummy_snapshot)
             keyspace.changing_keys = outer
 
     def _record_keys(self, session: Session, keys: list[tuple[int, bytes]]) -> None:

@@ -104,8 +104,8 @@ class Hybrid(Aggregation):
         call = self.call
         options = self.options
         fusion = self.options.fusion
-        texts = find_matches(call, self, options, True)
-        vectors = find_matches(call, self._vectors, options, False)
+        texts = find_matches(call, self, options, needs_scores=True)
+        vectors = find_matches(call, self._vectors, options, needs_scores=False)
         scores = np.full(len(texts.ids), texts.scores, np.float64)
         distances = vectors.distances[DISTANCE]
         best = first_by_number(-scores, texts.index.serials[texts.ids], fusion.window)

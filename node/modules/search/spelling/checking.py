@@ -118,9 +118,10 @@ class SpellCheck(QueryRequest):
             edited = loops.one_edit_away(word, lambda lowest: next(terms.irange(lowest), b""), False)
             return [term for term in edited if term in present]
         found = []
-        for some in matching_terms(nodes.Pattern("FUZZY", word, None, self.options.distance), True, terms):
+        pattern = nodes.Pattern("FUZZY", word, None, self.options.distance)
+        for batch in matching_terms(pattern, keeps_case=True, terms=terms):
             self.check()
-            found += some
+            found += batch
         return found
 
     # --- on each shard -----------------------------------------------------------------------------

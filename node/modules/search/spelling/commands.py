@@ -30,7 +30,7 @@ def ft_dictadd(call: Call, name: bytes, *arguments: bytes) -> Reply:
         if call.has_own_data:
             call.check_replicas_keep_own_data()
         if is_spread(call):
-            return spread(call, name, [ITSELF, *words], False, len(new))
+            return spread(call, name, [ITSELF, *words], deletes=False, reply=len(new))
     _change(
         call, b"FT.DICTADD", dictionaries.add, name, new if name in dictionaries.by_name else [ITSELF, *new]
     )
@@ -43,7 +43,7 @@ def ft_dictdel(call: Call, name: bytes, *arguments: bytes) -> Reply:
     words = _valid_words(call, name, arguments)
     present = [word for word in words if dictionaries.has(name, word)]
     if is_spread(call) and not call.is_replaying:
-        return spread(call, name, words, True, len(present))
+        return spread(call, name, words, deletes=True, reply=len(present))
     _change(call, b"FT.DICTDEL", dictionaries.remove, name, present)
     return len(present)
 
