@@ -102,8 +102,11 @@ def stem_terms(words: list[bytes], stems: Mapping[bytes, bytes]) -> list[bytes]:
 def count_terms(entries: dict[bytes, int], terms: list[bytes], bits: int, weight: int, top: int) -> int:
     """Count each occurrence of a term in a document's `entries`.
 
-    This sets `bits` in the term's entry, and adds `weight` to the frequency in its low 16 bits, unless that
-    would overflow. Returns the highest of these frequencies, `weight` and `top`.
+    An entry is a posting, packed into an integer. This sets `bits` in it, which are the document's id and the
+    field's bit. It adds `weight` to the frequency in the low 16 bits, unless that would overflow.
+
+    `top` is the document's highest frequency so far, by which TFIDF divides its score. Returns the new one,
+    which is at least `weight`.
     """
     first = bits | weight
     top = max(top, weight)
