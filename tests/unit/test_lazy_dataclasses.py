@@ -5,13 +5,14 @@ from __future__ import annotations
 import copy
 import dataclasses
 import inspect
-from typing import ClassVar
+from typing import ClassVar, Generic, TypeVar
 
 import pytest
 
 from shoal.support import lazy_dataclasses
 from tests.unit.garbage import cyclic_garbage
 
+T = TypeVar("T")
 USES = {
     "repr": lambda cls: repr(cls(x=1)),
     "equality": lambda cls: (cls(x=1) == cls(x=1), cls(x=1) != cls(x=2), cls(x=1) == (1, 2, ())),
@@ -77,6 +78,20 @@ def define_simple(module, **options):
     return Point
 
 
+def define_generic(module, **options):
+    @module.dataclass(slots=True, **options)
+    class Point(Generic[T]):
+        unit: ClassVar[str] = "mm"
+        x: T
+        y: int = 2
+
+        def __post_init__(self):
+            if self.x < 0:
+                raise ValueError("negative")
+
+    return Point
+
+
 def outcome(use, cls):
     try:
         return use(cls)
@@ -86,7 +101,7 @@ def outcome(use, cls):
 
 @pytest.mark.parametrize("options", [{}, {"frozen": True}, {"eq": False}, {"kw_only": True}], ids=str)
 @pytest.mark.parametrize("use", USES.values(), ids=USES)
-@pytest.mark.parametrize("define", [define, define_with_factory, define_simple])
+@pytest.mark.parametrize("define", [define, define_with_factory, define_simple, define_generic])
 def test_the_first_and_second_use_match_the_standard_library(define, use, options):
     lazy, standard = define(lazy_dataclasses, **options), define(dataclasses, **options)
     assert outcome(use, lazy) == outcome(use, lazy) == outcome(use, standard)
@@ -136,6 +151,12 @@ def test_a_factory_makes_each_default_without_a_standard_dataclass(monkeypatch):
     monkeypatch.delattr(dataclasses, "dataclass")
     assert Bag().items == [] and Bag().items is not Bag().items
     assert Bag(None).items is None
+
+
+def test_a_generic_class_is_constructed_without_a_standard_dataclass(monkeypatch):
+    cls = define_generic(lazy_dataclasses, frozen=True)
+    monkeypatch.delattr(dataclasses, "dataclass")
+    assert cls(1).x == 1
 
 
 def test_a_class_keeps_its_own_methods():

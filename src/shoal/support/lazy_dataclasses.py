@@ -11,7 +11,7 @@ from __future__ import annotations
 import dataclasses
 import sys
 from collections.abc import Callable, Hashable
-from typing import Any, TypeVar, dataclass_transform
+from typing import Any, Generic, TypeVar, dataclass_transform
 
 T = TypeVar("T")
 
@@ -61,7 +61,8 @@ def dataclass(
         namespace = {name: value for name, value in body.items() if name not in fields}
         namespace.update({name: _Deferred(body, options) for name in deferred}, __slots__=fields)
         has_simple_fields = all(_is_simple_default(body[name]) for name in fields if name in body)
-        if has_simple_fields and not kw_only and cls.__bases__ == (object,):
+        inherits_nothing = cls.__bases__ in ((object,), (Generic,))
+        if has_simple_fields and inherits_nothing and not kw_only:
             namespace["__match_args__"] = fields
             namespace["__init__"] = _DeferredConstructor(body, options)
         if eq and not frozen:
@@ -114,7 +115,7 @@ class _Deferred:
 
 
 class _DeferredConstructor(_Deferred):
-    """The `__init__` of a class with simple fields and no base class.
+    """The `__init__` of a class with simple fields and no base class other than `Generic`.
 
     Most classes need no other method, and a standard dataclass takes several times as long to generate. For a
     frozen class, this constructor is also faster, because it writes straight to the slots.
