@@ -4,6 +4,8 @@ The standard decorator compiles up to six methods per class, on every start, alt
 With it, a node's imports take almost a third longer. The methods here behave the same: the standard library
 still generates them, except for the constructor of a class with only simple fields. Use this decorator in
 code that every node imports, and the standard one elsewhere.
+
+`msgspec.Struct` is quicker to define, but importing msgspec costs about as much as that saves.
 """
 
 from __future__ import annotations
