@@ -112,11 +112,23 @@ def has_pending_message(trial: Trial) -> bool:
     """
     if trial.hit.command.delivery == Delivery.CLAIM:
         return True
-    with_fault = Counter(step.command.delivery for step in trial.run.steps)
-    clean = Counter(step.command.delivery for step in trial.clean.steps)
-    pending = with_fault[Delivery.CLAIM] - with_fault[Delivery.ACKNOWLEDGMENT]
-    usually_pending = clean[Delivery.CLAIM] - clean[Delivery.ACKNOWLEDGMENT]
-    return with_fault[Delivery.CLAIM] > 0 and pending > min(usually_pending, 0)
+    has_claimed = any(step.command.delivery == Delivery.CLAIM for step in trial.run.steps)
+    return has_claimed and _unacknowledged(trial.run) > min(_unacknowledged(trial.clean), 0)
+
+
+def _unacknowledged(run: Run) -> int:
+    """Return the number of claims minus that of their acknowledgments.
+
+    A removal from an unrelated key, as when a worker unregisters, acknowledges nothing. A script that
+    declares no keys may use any.
+    """
+    commands = [step.command for step in run.steps]
+    claims = [all_keys(each) for each in commands if each.delivery == Delivery.CLAIM]
+    removals = [all_keys(each) for each in commands if each.delivery == Delivery.ACKNOWLEDGMENT]
+    if all(claims):
+        queue_keys = {key for keys in claims for key in keys}
+        removals = [keys for keys in removals if not keys or queue_keys.intersection(keys)]
+    return len(claims) - len(removals)
 
 
 def ignores_pending_entries(run: Run) -> bool:

@@ -81,6 +81,8 @@ class Script:
 
 CLAIM = step("XREADGROUP jobs", delivery=Delivery.CLAIM)
 ACKNOWLEDGMENT = step("XACK jobs", delivery=Delivery.ACKNOWLEDGMENT)
+UNREGISTRATION = step("ZREM workers me", delivery=Delivery.ACKNOWLEDGMENT)
+KEYLESS_REMOVAL = step("EVALSHA digest 0", keys=(), delivery=Delivery.ACKNOWLEDGMENT)
 
 
 @pytest.mark.parametrize(
@@ -91,6 +93,8 @@ ACKNOWLEDGMENT = step("XACK jobs", delivery=Delivery.ACKNOWLEDGMENT)
         ([CLAIM], FAILS, True, Verdict.WRONG),
         ([CLAIM, step("INCR done")], HANGS, False, Verdict.WAITING),
         ([CLAIM, ACKNOWLEDGMENT, step("INCR done")], HANGS, False, Verdict.NO_RECOVERY),
+        ([CLAIM, UNREGISTRATION, step("INCR done")], HANGS, False, Verdict.WAITING),
+        ([CLAIM, KEYLESS_REMOVAL, step("INCR done")], HANGS, False, Verdict.NO_RECOVERY),
         ([step("SET lock me NX")], HANGS, True, Verdict.NO_RECOVERY),
         ([step("BRPOP jobs 0", delivery=Delivery.POP)], HANGS, True, Verdict.LOST_ELEMENT),
         ([step("BRPOP jobs 0", delivery=Delivery.POP)], GIVES_UP, True, Verdict.LOST_ELEMENT),
