@@ -16,6 +16,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from functools import cache, wraps
 from importlib import import_module
+from itertools import dropwhile
 from json import dumps, loads  # by name, because a test may mock those in `json`
 from pathlib import Path
 from types import FrameType
@@ -69,10 +70,21 @@ class Frames:
         return SourceLine(path, number, function, linecache.getline(name, number).strip())
 
     def call_site(self, stack: Sequence[FrameType]) -> CallSite | None:
-        """Describe a stack whose innermost frame comes first."""
+        """Describe a stack whose innermost frame comes first.
+
+        A subclass that overrides the connection's `send_packed_command` counts as part of the client.
+        """
         frames = list(filter(is_user_code, stack))
         if not frames:
             return None
+        site = self._site_of(frames)
+        outside_client = list(dropwhile(lambda frame: frame.f_code.co_name == _SEND, frames))
+        if 0 < len(outside_client) < len(frames):
+            # Baselines of Shoal 0.5 name the override.
+            return self._site_of(outside_client)._replace(identity=site.identity)
+        return site
+
+    def _site_of(self, frames: Sequence[FrameType]) -> CallSite:
         innermost = frames[0]
         sender = self.line(innermost, innermost.f_lineno)
         site = CallSite(

@@ -248,6 +248,38 @@ def test_a_finding_behind_a_wrapper_hides_no_other_but_a_line_of_0_5_accepts_all
     assert "Replies lost: 0. Tests: 5 (known finding: 5)." in run_pytest(tmp_path, *options)
 
 
+SUBCLASSED = """
+import redis
+
+class Connection(redis.Connection):
+    def send_packed_command(self, *args, **kwargs):
+        super().send_packed_command(*args, **kwargs)
+
+def count(client):
+    return client.incr("count")
+"""
+SUBCLASSED_TESTS = """
+import app, redis
+
+def test_it(shoal_server, shoal_redis):
+    retry = redis.retry.Retry(redis.backoff.NoBackoff(), 1)
+    with redis.from_url(shoal_server.url, connection_class=app.Connection, retry=retry) as client:
+        assert app.count(client) == 1
+"""
+
+
+def test_a_subclass_of_the_connection_is_not_the_sender_but_its_line_of_0_5_still_accepts(
+    tmp_path: Path,
+) -> None:
+    options = ("--shoal-explore", "--shoal-baseline=accepted.txt")
+    (tmp_path / "app.py").write_text(SUBCLASSED)
+    (tmp_path / "test_it.py").write_text(SUBCLASSED_TESTS)
+    assert 'Sent by:    app.py:9: return client.incr("count")' in run_pytest(tmp_path, *options, status=1)
+    sender = "app.py Connection.send_packed_command: super().send_packed_command(*args, **kwargs)"
+    (tmp_path / "accepted.txt").write_text(f"lost-reply | INCRBY | {sender}")
+    assert "Tests: 1 (known finding: 1)." in run_pytest(tmp_path, *options)
+
+
 RERUN_PLUGIN = """
 from _pytest.runner import runtestprotocol
 
