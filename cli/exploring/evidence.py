@@ -41,9 +41,10 @@ class Trial:
     def cause(self) -> Cause | None:
         return None if self.failure is None else self.failure.cause
 
-    def with_other_fault(self, kind: str) -> Trial | None:
+    def with_other_fault(self, kind: str, **options: object) -> Trial | None:
         """Make a control run with another kind of fault at the same command. None if that is not reached."""
-        run = self.rerun(self.injection._replace(options={**self.injection.options, "kind": kind}))
+        options = {**self.injection.options, **options, "kind": kind}
+        run = self.rerun(self.injection._replace(options=options))
         if run.hit is None or not run.hit.is_like(self.hit):
             return None
         return replace(self, run=run, hit=run.hit)
@@ -65,6 +66,16 @@ def repeated_earlier_write(trial: Trial) -> bool:
     """Whether the call has repeated a write that had run before the fault."""
     writes = [step for step in trial.run.earlier_in_call(trial.hit) if step.command.writes]
     return _repeats_any(trial, writes, without=trial.hit)
+
+
+def backoff_seconds(trial: Trial) -> float:
+    """Return how long the call took to get back to the command that was hit, or 0 if that is unknown."""
+    hit = trial.hit
+    call = trial.run.call_of(hit)
+    retry = next((step for step in call[call.index(hit) + 1 :] if step.is_like(hit)), None)
+    if retry is None or retry.sent_at is None or hit.sent_at is None:
+        return 0.0
+    return retry.sent_at - hit.sent_at
 
 
 def _repeats_any(trial: Trial, steps: Iterable[Step], without: Step | None = None) -> bool:

@@ -16,6 +16,7 @@ from shoal.cli.errors import CliError
 from shoal.cli.exploring.commands import EXPIRES, action_of, all_keys, is_repeatable, show_words
 from shoal.cli.exploring.evidence import (
     Trial,
+    backoff_seconds,
     has_pending_message,
     ignores_pending_entries,
     is_resent,
@@ -31,6 +32,8 @@ from shoal.cli.exploring.runs import LOST_REPLY, Cause, Injection, Run, Step
 _MAY_SET_TTL = frozenset({*EXPIRES, "SET", "SETEX", "PSETEX", "GETEX", "RESTORE"})
 _SUBSCRIBES = ("SUBSCRIBE", "PSUBSCRIBE", "SSUBSCRIBE")
 _NEED_GROUP = ("XREADGROUP", "XAUTOCLAIM", "XCLAIM")
+_MIN_BACKOFF_SECONDS = 0.1
+"""A shorter one is not worth a control run."""
 
 _SET_TTL_ATOMICALLY = "Write the key and its TTL in one command, transaction or script."
 _FIX_HANDLER = "The code that handles this error has a bug of its own."
@@ -144,7 +147,26 @@ def _fails_without_duplicate(trial: Trial) -> bool:
     control = trial.with_other_fault("close")
     if control is None or control.cause is not trial.cause:
         return False
-    return not repeated_earlier_write(control)
+    return not repeated_earlier_write(control) or _fails_if_only_delayed(trial)
+
+
+def _fails_if_only_delayed(trial: Trial) -> bool:
+    """Whether the same check fails if the command is only held for the time of the backoff.
+
+    A worker that starts over after any connection error repeats writes, such as its registration. So a
+    closed connection cannot tell whether those have done the harm, or the backoff.
+    """
+    failure = trial.failure
+    site = trial.hit.site
+    seconds = backoff_seconds(trial)
+    if site is not None and site.socket_timeout:
+        seconds = min(seconds, site.socket_timeout / 2)  # a timeout would make it start over again
+    if failure is None or failure.cause is not Cause.CHECK or seconds < _MIN_BACKOFF_SECONDS:
+        return False
+    control = trial.with_other_fault("delay", delay_ms=round(seconds * 1000))
+    if control is None or control.failure is None or repeated_earlier_write(control):
+        return False
+    return control.failure.trace == failure.trace
 
 
 def _is_worth_closing(run: Run, step: Step) -> bool:
@@ -164,6 +186,8 @@ def _judge_close(trial: Trial) -> Judgment:
         if trial.cause is Cause.HANG:
             return Judgment(Verdict.INCONCLUSIVE)
     elif _failed_after_retry(trial) and repeated_earlier_write(trial):
+        if _fails_if_only_delayed(trial):
+            return Judgment(Verdict.INCONCLUSIVE)
         remedy = "The retry repeated commands that had run. Send them in one transaction or script."
         return _judge_failure(trial, Verdict.WRONG, remedy)
     elif _failed_after_retry(trial) and trial.cause is not Cause.CRASH:

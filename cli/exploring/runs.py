@@ -81,6 +81,8 @@ class Step:
     site: CallSite | None = None
     call: int | None = None
     """Equal for all commands that one call from the test into the application has sent."""
+    sent_at: float | None = None
+    """In seconds of the monotonic clock."""
 
     @cached_property
     def signature(self) -> tuple[object, ...]:
@@ -120,6 +122,8 @@ class Failure(NamedTuple):
     """For a crash, the line that has raised."""
     is_timeout: bool = False
     """Whether the test has itself given up waiting, as with `asyncio.wait_for`."""
+    trace: tuple[str, ...] = ()
+    """For a failed check, the lines of the test and the application that lead to it."""
 
     @property
     def was_waiting(self) -> bool:

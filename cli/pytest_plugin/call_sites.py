@@ -26,6 +26,7 @@ from zlib import crc32
 import hiredis
 import pytest
 
+from shoal.cli.embedded.clock import real_seconds
 from shoal.cli.embedded.rules import ReceivedCommand
 from shoal.cli.exploring.runs import CallSite, SourceLine, Step
 
@@ -35,6 +36,9 @@ _PLUMBING = frozenset({"shoal", "anyio", "trio", "gevent", "hypothesis", "pluggy
 _EVENT_LOOP = ("asyncio.base_events", "asyncio.runners")
 _STANDARD_LIBRARY = os.path.dirname(os.__file__)
 _UNITTEST_HOOKS = ("setUp", "tearDown", "asyncSetUp", "asyncTearDown")
+
+_Origin = tuple[CallSite, int | None, float]
+"""The fields of a `Step` after its command."""
 
 
 class Frames:
@@ -190,24 +194,24 @@ class Tracer:
             if command.is_in_script:
                 step = Step(command)
             elif command.queued and previous is not None:  # all EXECs look alike
-                step = Step(command, previous.site, previous.call)
+                step = Step(command, previous.site, previous.call, previous.sent_at)
             else:
                 step = Step(command, *matching.popleft()) if matching else Step(command)
             latest[command.client] = step
             steps.append(step)
         return steps
 
-    def _take_origins(self) -> defaultdict[int, deque[tuple[CallSite, int | None]]]:
+    def _take_origins(self) -> defaultdict[int, deque[_Origin]]:
         """Empty the log, and return the call sites in it by the checksum of their command."""
         self._log.seek(0)
         lines = self._log.read().split(b"\n")[:-1]
         self._log.truncate(0)
-        origins: defaultdict[int, deque[tuple[CallSite, int | None]]] = defaultdict(deque)
+        origins: defaultdict[int, deque[_Origin]] = defaultdict(deque)
         for line in lines:
-            checksums, call, fields = loads(line)
+            checksums, call, sent_at, fields = loads(line)
             site = _site_from_json(fields)
             for checksum in checksums:
-                origins[checksum].append((site, call))
+                origins[checksum].append((site, call, sent_at))
         return origins
 
     def _traced(self, send: Callable[..., Any]) -> Callable[..., Any]:
@@ -243,7 +247,7 @@ class Tracer:
             call = self._calls.setdefault(outermost, len(self._calls))
         timeout = getattr(connection, "socket_timeout", None)
         site = site._replace(client=_settings_of(connection), socket_timeout=timeout)
-        self._log.write(dumps([_checksums(packed), call, site]).encode() + b"\n")
+        self._log.write(dumps([_checksums(packed), call, real_seconds(), site]).encode() + b"\n")
 
 
 def _settings_of(connection: object) -> str:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import dis
 import queue
+from traceback import walk_tb
 from types import TracebackType
 
 import pytest
@@ -29,14 +30,19 @@ def classify(error: BaseException, frames: Frames) -> Failure:
     if isinstance(error, Hang):
         return Failure(Cause.HANG, summary)
     if isinstance(error, AssertionError | pytest.fail.Exception):
-        return Failure(Cause.CHECK, summary)
+        return Failure(Cause.CHECK, summary, trace=_trace(error))
     if _stems_from_client(error, follows_context=False):
         return Failure(Cause.CLIENT_ERROR, summary)
     if location := _crash_location(error, frames):
         return Failure(Cause.CRASH, summary, location)
     if _stems_from_client(error, follows_context=True):
         return Failure(Cause.RAISED_IN_HANDLER, summary)
-    return Failure(Cause.CHECK, summary, is_timeout=_is_timeout(error))
+    return Failure(Cause.CHECK, summary, is_timeout=_is_timeout(error), trace=_trace(error))
+
+
+def _trace(error: BaseException) -> tuple[str, ...]:
+    entries = walk_tb(error.__traceback__)
+    return tuple(f"{frame.f_code.co_filename}:{number}" for frame, number in entries if is_user_code(frame))
 
 
 def _is_timeout(error: BaseException) -> bool:

@@ -173,6 +173,41 @@ def test_a_call_that_starts_over_is_blamed_for_its_earlier_write():
     assert "earlier writes of the call ran again" in finding.report
 
 
+LATE = FAILS._replace(trace=("test.py:9",))
+
+
+@pytest.mark.parametrize("kind", ["lost-reply", "close"])
+@pytest.mark.parametrize(
+    ("socket_timeout", "delay_ms", "if_delayed", "verdict"),
+    [
+        (None, 5000, LATE, Verdict.INCONCLUSIVE),
+        (4.0, 2000, LATE, Verdict.INCONCLUSIVE),
+        (None, 5000, None, Verdict.WRONG),
+        (None, 5000, LATE._replace(trace=("test.py:10",)), Verdict.WRONG),
+    ],
+)
+def test_a_call_that_starts_over_is_not_blamed_for_a_check_that_its_backoff_alone_fails(
+    kind, socket_timeout, delay_ms, if_delayed, verdict
+):
+    class BackingOff(Script):
+        def run(self, injection: Injection | None) -> Run:
+            run = super().run(injection)
+            if injection is None:
+                return run
+            if injection.options.get("kind") == "delay":
+                assert injection.options["delay_ms"] == delay_ms
+                return Run(run.steps[: injection.number], failure=if_delayed)
+            before, retry = run.steps[: injection.number], run.steps[injection.number :]
+            return replace(run, steps=[*before, *(replace(each, sent_at=5.0) for each in retry)])
+
+    site = SITE._replace(socket_timeout=socket_timeout)
+    steps = [replace(step(line, site), sent_at=0.0) for line in ("SADD workers me", "SET lease me")]
+    script = BackingOff(
+        steps, lambda fault: LATE if fault.number == 2 else None, True, LATE, starts_over=True
+    )
+    assert script.explore(kind=kind).verdict is verdict
+
+
 def test_a_finding_is_not_confirmed_by_a_fault_that_hits_another_command():
     class Shifting(Script):
         def run(self, injection: Injection | None) -> Run:
