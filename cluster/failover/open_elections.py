@@ -56,12 +56,16 @@ def stop(context: Context) -> None:
 
 
 def receive_request(context: FailoverContext, candidate: Node, header: Header, link: Link) -> None:
-    """Note a request for votes, and answer it, unless we abstain."""
+    """Note a request for votes, and answer it, unless we abstain.
+
+    A request may arrive after its record, when we already vote. Our predecessor may still have granted it.
+    """
     if context.now_ms < context.abstains_until_ms:
         return
-    _note_request(context, candidate, header.current_epoch)
     is_voter = context.view.votes(context.myself)
-    candidate.has_inherited_request = not is_voter
+    if not is_voter or header.current_epoch > candidate.request_epoch:
+        candidate.has_inherited_request = not is_voter
+    _note_request(context, candidate, header.current_epoch)
     context.deferred_requests.pop(candidate.id, None)
     voting.grant_or_deny_vote(context, candidate, header, link)
     rivals = voting.inherited_rivals(context, candidate) if is_voter else []

@@ -20,8 +20,13 @@ def start_shards(replicas=(1, 0, 0)):
 
 
 def stall_in_election(cluster, primary):
-    """Stop the primary, and pause the first replica that requests votes. They wait in its sockets."""
+    """Stop the primary, and pause the first candidate."""
     primary.terminate()
+    return pause_candidate(cluster)
+
+
+def pause_candidate(cluster):
+    """Pause the first replica that requests votes. They wait in its sockets."""
     wait_for_log(cluster, "Starting a failover")
     (candidate,) = [node for node in cluster.alive if node.cluster.machine._context.election.requested]
     candidate.pause()

@@ -3,7 +3,13 @@
 import pytest
 
 from tests.sim.durable.durable_shard import EVERYSEC, KEY, shut_down
-from tests.sim.failover.stalled_candidate import stall_in_election, start_shards, win_and_stop
+from tests.sim.failover.stalled_candidate import (
+    pause_candidate,
+    stall_in_election,
+    start_shards,
+    wait_for_log,
+    win_and_stop,
+)
 from tests.sim.nodes.cluster import Cluster
 
 TIMEOUT_MS = 3000
@@ -225,17 +231,26 @@ def test_first_slots_may_come_from_a_primary_that_was_down_during_the_election()
     assert_is_not_confirmed(cluster, primary, winner, [source, *newcomers])
 
 
-def test_new_voters_do_not_elect_the_sibling_of_a_candidate_that_has_their_predecessors_votes():
+@pytest.mark.parametrize("is_request_late", [False, True], ids=["heard at once", "heard as voters"])
+def test_new_voters_do_not_elect_the_sibling_of_a_candidate_that_has_their_predecessors_votes(
+    is_request_late,
+):
     """The candidate reads its votes and a write before any later packet."""
     cluster = start_shards((2, 1, 1))
     primary, *replicas = cluster.shards[0]
     clients = {node: cluster.connect(node) for node in replicas}
     cluster.run(50)
-    candidate = stall_in_election(cluster, primary)
+    primary.terminate()
+    wait_for_log(cluster, "Start of election")
+    if is_request_late:
+        first = min(replicas, key=lambda node: node.id)
+        cluster.network.cut([first.host], [successor.host for _, successor in cluster.shards[1:]])
+    candidate = pause_candidate(cluster)
     replies = []
     clients[candidate].exchange([("SET", KEY, "new")], replies.extend)
     for voter, successor in cluster.shards[1:]:
         fail_over(cluster, voter, successor)
+    cluster.network.heal()
     cluster.run(3000)
     candidate.resume()
     cluster.run(500)
