@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from shoal.cluster.bus.messages import FAILING, NodeFlag
-from shoal.cluster.slot_sets import ranges_to_bits
+from shoal.cluster.slot_sets import ranges_to_bits, without
 from shoal.cluster.state.client_addresses import (
     NO_CLIENT_ADDRESS,
     SavedClientAddresses,
@@ -11,7 +11,7 @@ from shoal.cluster.state.client_addresses import (
     parse_client_addresses,
 )
 from shoal.cluster.state.former_addresses import FormerAddress, format_addresses, parse_addresses
-from shoal.cluster.state.handoff_state import Handoff
+from shoal.cluster.state.handoff_state import Handoff, format_ranges, parse_ranges
 from shoal.cluster.state.node import Node
 from shoal.cluster.state.stop_records import Offsets, format_offsets, parse_offsets
 from shoal.cluster.state.variables import Variables, ids, variable
@@ -63,6 +63,7 @@ class SavedConfig(Variables):
         "missedOffsets", (), parse_offsets, format_offsets, before="clean_stop"
     )
     possible_winners: frozenset[str] = ids("mayHaveWon", before="clean_stop")
+    unclaimed_bits: int = variable("unclaimedSlots", 0, parse_ranges, format_ranges, before="clean_stop")
     client_addresses: SavedClientAddresses = variable(
         "clientAddresses", (), parse_client_addresses, format_client_addresses, before="was_reset"
     )
@@ -90,6 +91,7 @@ def saved_config(view: ClusterView) -> SavedConfig:
         final_offsets=tuple((n.id, n.final_offset) for n in nodes if n.final_offset is not None),
         missed_offsets=tuple((n.id, n.missed_offset) for n in nodes if n.missed_offset is not None),
         possible_winners=frozenset(node.id for node in nodes if node.may_have_won),
+        unclaimed_bits=view.unclaimed_bits,
         client_addresses=tuple((node.id, node.client_address) for node in nodes if any(node.client_address)),
         **view.variables(),
     )
@@ -150,6 +152,7 @@ def restore_view(saved: SavedConfig, now_ms: int) -> ClusterView:
                 raise ValueError(f"node {entry.id} follows {entry.primary}, which is not among the nodes")
             view.make_replica(loaded[entry.id], primary)
         view.assign(ranges_to_bits(entry.slots), loaded[entry.id])
+    _restore_dropped_claims(view, saved.unclaimed_bits, now_ms)
     for mark, pairs in ((view.mark_migrating, saved.migrating), (view.mark_importing, saved.importing)):
         for slot, node_id in pairs:
             if node_id not in loaded:
@@ -163,6 +166,17 @@ def restore_view(saved: SavedConfig, now_ms: int) -> ClusterView:
         loaded[node_id].request_epoch = view.current_epoch  # the file has only this upper bound
     view.update_size()
     return view
+
+
+def _restore_dropped_claims(view: ClusterView, unclaimed: int, now_ms: int) -> None:
+    """Mark the slots that their owners had stopped claiming.
+
+    Such an owner's saved epoch may be from after the slot has left it, and would beat the real owner's.
+    """
+    view.unclaimed_bits = without(unclaimed & view.assigned_bits, view.myself.slot_bits)
+    for node in view.others():
+        if node.slot_bits & unclaimed:
+            node.dropped_claim_ms = now_ms
 
 
 def _restore_node(entry: SavedNode, now_ms: int) -> Node:

@@ -1,0 +1,67 @@
+"""A node that has missed a migration does not take the slot from its new owner.
+
+It sees only that the source has stopped claiming the slot, and that the source's epoch now beats the owner's.
+"""
+
+from tests.sim.durable.durable_shard import EVERYSEC, KEY, SLOT, shut_down
+from tests.sim.nodes.cluster import Cluster
+
+
+def move_slot(cluster, slot, source, target):
+    cluster.ask(source, "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", slot, slot, "NODE", target.id)
+    cluster.run_until(lambda: cluster.is_settled() and cluster.owner_of(slot) is target, "it has moved")
+
+
+def start_cluster():
+    """Return a cluster in which KEY has moved to the second shard while the last replica was down."""
+    directives = {"cluster_require_full_coverage": False, "cluster_allow_replica_migration": False}
+    cluster = Cluster(1, (0, 0, 2), (4000, 4000, 8384), **EVERYSEC, **directives, cluster_node_timeout=5000)
+    source, owner, *_, absentee = cluster.nodes
+    shut_down(cluster, absentee)
+    move_slot(cluster, SLOT, source, owner)
+    cluster.ask(owner, "SET", KEY, "new")
+    return cluster
+
+
+def show_only_the_source(cluster):
+    """Stop the owner, and let the source import a slot. Then let the absent replica hear it, and stop it."""
+    source, owner, third, *_, absentee = cluster.nodes
+    shut_down(cluster, owner)
+    cluster.ask(third, "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", 9000, 9000, "NODE", source.id)
+    cluster.run(1000)
+    assert source.view.myself.config_epoch > source.view.nodes[owner.id].config_epoch
+    absentee.start()
+    cluster.run(1000)
+    shut_down(cluster, source)
+
+
+def assert_owner_keeps_the_slot(cluster):
+    owner = cluster.nodes[1]
+    owner.start()
+    cluster.run(1000)
+    for node in cluster.nodes:
+        if not node.is_alive:
+            node.start()
+    cluster.run(5000)
+    assert cluster.ask_all(owner, [("GET", KEY)]) == ["new"]
+
+
+def test_a_restart_does_not_revive_the_dropped_claim():
+    cluster = start_cluster()
+    absentee = cluster.nodes[-1]
+    show_only_the_source(cluster)
+    shut_down(cluster, absentee)
+    absentee.start()
+    assert_owner_keeps_the_slot(cluster)
+
+
+def test_an_update_does_not_spread_the_dropped_claim():
+    """The sibling has missed only the source's import, and the other replica tells it of that."""
+    cluster = start_cluster()
+    *_, third, sibling, _ = cluster.nodes
+    shut_down(cluster, sibling)
+    show_only_the_source(cluster)
+    shut_down(cluster, third)
+    sibling.start()
+    cluster.run(1000)
+    assert_owner_keeps_the_slot(cluster)
