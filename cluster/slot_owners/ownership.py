@@ -317,20 +317,24 @@ def receive_claims(context: SlotContext, sender: Node, payload: bytes) -> None:
 
 
 def _parse_newer_claims(context: Context, payload: bytes) -> list[Update]:
-    """Parse the claims whose epochs are news. A candidate gets all claims from each voter, and knows most."""
+    """Parse the claims that may be news. A candidate gets all claims from each voter, and knows most."""
+    unclaimed = context.view.unclaimed_bits
     updates = []
     for line in payload.decode("ascii").splitlines():
         owner_id, epoch, ranges = line.split()
         owner = context.view.nodes.get(owner_id)
-        if owner is None or owner.config_epoch < int(epoch):
+        is_newer = owner is None or owner.config_epoch < int(epoch)
+        if is_newer or (unclaimed and unclaimed & parse_ranges(ranges)):
             slots = bits_to_bitmap(parse_ranges(ranges))
             updates.append(Update(context.header(), parse_number(epoch), node_id(owner_id.encode()), slots))
     return updates
 
 
 def _is_outdated(context: Context, message: Update) -> bool:
-    """Whether each slot in an UPDATE has an owner whose config epoch is at least as great."""
+    """Whether each slot in an UPDATE is claimed by an owner whose config epoch is at least as great."""
     slots = bitmap_to_bits(message.slots)
+    if slots & context.view.unclaimed_bits:
+        return False
     for owner in context.view.nodes.values():
         if owner.config_epoch >= message.config_epoch:
             slots = without(slots, owner.slot_bits)
@@ -338,23 +342,32 @@ def _is_outdated(context: Context, message: Update) -> bool:
 
 
 def _accept_indirect_claim(context: SlotContext, node: Node, config_epoch: int, slots: bytes) -> None:
-    """Apply a claim made on behalf of `node` if its epoch is newer than the one we know.
+    """Apply a claim made on behalf of `node`, unless we know a newer epoch. It is never about ourselves.
 
-    Claims about this node are ignored: it decides its own role, slots and epoch.
+    How it arises: a target takes many slots in one epoch. A replica of the source misses some, and returns
+    while the target is down. It sees only that its primary has dropped them.
+    Why it matters: it would take those slots over without their keys, or get no votes because of them.
+    The rule: a claim with the known epoch wins the slots that other nodes have dropped, and changes nothing
+    else. Such claims precede each vote (see voters/absent_owners.py).
     """
-    if node.is_myself or node.handshake or node.config_epoch >= config_epoch:
+    if node.is_myself or node.handshake or node.config_epoch > config_epoch:
         return
-    if node.is_replica:
-        _record_promotion(context, node, config_epoch, slots)
-    node.config_epoch = config_epoch
-    epochs.observe(context, config_epoch)
-    context.changed()
-    context.persist(fsync=True)
     claimed = bitmap_to_bits(slots)
+    if node.config_epoch < config_epoch:
+        if node.is_replica:
+            _record_promotion(context, node, config_epoch, slots)
+        node.config_epoch = config_epoch
+        epochs.observe(context, config_epoch)
+        context.changed()
+        context.persist(fsync=True)
+        _mark_unclaimed(context, node, claimed)
+    elif node.is_primary:
+        claimed = without(claimed & context.view.unclaimed_bits, node.slot_bits)
+    else:
+        return
     if claimed & ~node.slot_bits:
         node.claimed_on = 0
         node.claimed_ms = context.now_ms
-    _mark_unclaimed(context, node, claimed)
     _resolve_claim(context, node, config_epoch, claimed)
 
 

@@ -3,6 +3,8 @@
 It sees only that the source has stopped claiming the slot, and that the source's epoch now beats the owner's.
 """
 
+import pytest
+
 from tests.sim.durable.durable_shard import EVERYSEC, KEY, SLOT, shut_down
 from tests.sim.nodes.cluster import Cluster
 
@@ -65,3 +67,53 @@ def test_an_update_does_not_spread_the_dropped_claim():
     sibling.start()
     cluster.run(1000)
     assert_owner_keeps_the_slot(cluster)
+
+
+def move_empty_slot_by_key(cluster, slot, source, target):
+    """Send the commands of redis-cli's reshard. A target that has the greatest epoch keeps it."""
+    cluster.ask(target, "CLUSTER", "SETSLOT", slot, "IMPORTING", source.id)
+    cluster.ask(source, "CLUSTER", "SETSLOT", slot, "MIGRATING", target.id)
+    for node in (target, source):
+        cluster.ask(node, "CLUSTER", "SETSLOT", slot, "NODE", target.id)
+    cluster.run(500)
+
+
+@pytest.mark.parametrize("outranks_owner", [True, False], ids=["a greater epoch", "a lesser epoch"])
+def test_a_replica_that_has_missed_the_end_of_a_reshard_takes_over_without_its_slots(outranks_owner):
+    """It knows the owner's epoch, so the claims that other nodes pass on look like old news."""
+    cluster = Cluster(1, (1, 0, 0, 0), **EVERYSEC, cluster_require_full_coverage=False)
+    source, replica, owner, _, last = cluster.nodes
+    move_empty_slot_by_key(cluster, SLOT + 1, source, owner)
+    shut_down(cluster, replica)
+    move_empty_slot_by_key(cluster, SLOT, source, owner)
+    cluster.ask(owner, "SET", KEY, "new")
+    if outranks_owner:
+        move_empty_slot_by_key(cluster, 16000, last, source)
+    shut_down(cluster, owner)
+    replica.start()
+    cluster.run(3000)
+    cluster.ask(replica, "CLUSTER", "FAILOVER")
+    cluster.run_until(lambda: replica.view.myself.is_primary, "it takes over", patience_ms=3000)
+    owner.start()
+    cluster.run(5000)
+    assert cluster.ask_all(owner, [("GET", KEY)]) == ["new"]
+
+
+def test_the_voters_introduce_the_new_owner_of_a_dropped_slot_to_a_candidate():
+    """That owner has no other slot, and gossip does not name it, because another node has its address."""
+    cluster = Cluster(1, (1, 0, 0), **EVERYSEC, cluster_require_full_coverage=False)
+    source, replica, _, last = cluster.nodes
+    shut_down(cluster, replica)
+    owner = cluster.add_node("10.0.9.0")
+    cluster.ask(owner, "CLUSTER", "MEET", *source.address)
+    cluster.run(2000)
+    move_empty_slot_by_key(cluster, SLOT, source, owner)
+    move_empty_slot_by_key(cluster, 16000, last, source)
+    shut_down(cluster, owner)
+    cluster.add_node(owner.host)
+    cluster.run(2000)
+    replica.start()
+    cluster.run(3000)
+    cluster.ask(replica, "CLUSTER", "FAILOVER")
+    cluster.run_until(lambda: replica.view.myself.is_primary, "it takes over")
+    assert replica.view.slot_owner[SLOT].id == owner.id
