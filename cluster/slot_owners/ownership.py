@@ -278,13 +278,15 @@ def send_update(context: Context, link: Link | None, header: Header, outdated: i
     A primary that was failed over returns with its old claim. Without an UPDATE, it would find out only when
     the new owner pings it. It gets one for each owner, or it would serve the other slots until its next ping.
     An UPDATE leaves out the slots that its owner has dropped. Its epoch could beat that of their next owner.
+    Our own replica gets one whatever the epochs, because it shows our epoch with slots that we gave away.
     """
     outdated &= ~context.view.unclaimed_bits
     if not outdated or link is None:
         return
+    is_own_replica = header.replica_of == context.myself.id
     for owner in context.view.nodes.values():
-        is_newer = owner.config_epoch > header.config_epoch and owner.id != header.sender
-        if is_newer and owner.slot_bits & outdated:
+        is_news = (is_own_replica or owner.config_epoch > header.config_epoch) and owner.id != header.sender
+        if is_news and owner.slot_bits & outdated:
             claim = bits_to_bitmap(without(owner.slot_bits, context.view.unclaimed_bits))
             context.send(link, Update(context.header(), owner.config_epoch, owner.id, claim))
 

@@ -6,7 +6,7 @@ It sees only that the source has stopped claiming the slot, and that the source'
 import pytest
 
 from tests.sim.durable.durable_shard import EVERYSEC, KEY, SLOT, shut_down
-from tests.sim.nodes.cluster import Cluster
+from tests.sim.nodes.cluster import Cluster, tag_of
 
 
 def move_slot(cluster, slot, source, target):
@@ -117,3 +117,38 @@ def test_the_voters_introduce_the_new_owner_of_a_dropped_slot_to_a_candidate():
     cluster.ask(replica, "CLUSTER", "FAILOVER")
     cluster.run_until(lambda: replica.view.myself.is_primary, "it takes over")
     assert replica.view.slot_owner[SLOT].id == owner.id
+
+
+def test_a_primary_tells_its_replica_of_the_new_owner_although_its_own_epoch_is_greater():
+    """The replica hears that epoch before it sends a ping. All its voters have missed the move too."""
+    directives = {"cluster_require_full_coverage": False, "cluster_allow_replica_migration": False}
+    cluster = Cluster(5, (1, 0, 1, 0, 0), **EVERYSEC, **directives, cluster_node_timeout=3000)
+    source, replica, owner, informed, successor, *voters = cluster.nodes
+    cluster.ask(source, "SET", tag_of(2), "kept")
+    move_empty_slot_by_key(cluster, 0, source, owner)
+    shut_down(cluster, replica, successor, *voters)
+    move_empty_slot_by_key(cluster, 1, source, owner)
+    cluster.ask(owner, "SET", tag_of(1), "new")
+    move_empty_slot_by_key(cluster, 4000, owner, source)
+    shut_down(cluster, owner, informed, source)
+    source.start()
+    cluster.network.refuse({(replica.host, source.host, None)})  # so that the source connects first
+    replica.start()
+    cluster.run(1000)
+    cluster.network.stop_refusing({(replica.host, source.host, None)})
+    for node in (informed, *voters):
+        node.start()
+    cluster.run(5000)
+    known_owner = replica.view.slot_owner[1]
+    shut_down(cluster, *voters, source)
+    cluster.run(4000)
+    for node in (*voters, successor):
+        node.start()
+    cluster.run(2500)
+    cluster.ask(successor, "CLUSTER", "FAILOVER")
+    cluster.run_until(lambda: informed.view.myself.is_replica, "the last informed voter is replaced")
+    cluster.run_until(lambda: replica.view.myself.is_primary, "the replica takes over")
+    owner.start()
+    cluster.run(5000)
+    assert cluster.ask_all(owner, [("GET", tag_of(1))]) == ["new"]
+    assert known_owner.id == owner.id, "the primary has told it, not a voter"
