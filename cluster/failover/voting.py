@@ -5,7 +5,7 @@ The candidate's side is in election.py.
 
 from __future__ import annotations
 
-from shoal.cluster.bus.messages import FailoverAuthAck, Header, MessageFlag, Update
+from shoal.cluster.bus.messages import FailoverAuthAck, Header, MessageFlag
 from shoal.cluster.effects import Level
 from shoal.cluster.health import clean_stops, data_age
 from shoal.cluster.slot_sets import bitmap_to_bits
@@ -86,9 +86,7 @@ def _correct_epoch(context: Context, candidate: Node, header: Header) -> None:
     entry = context.view.fencing_table.entry(primary.shard_id)
     has_term = entry.members and entry.term.node == candidate.id
     if has_term or not primary.slot_bits & ~bitmap_to_bits(header.slots):
-        context.send(
-            candidate.link, Update(context.header(), primary.config_epoch, primary.id, primary.bitmap)
-        )
+        context.send_update(candidate.link, primary)
 
 
 def _reason_to_deny(context: Context, sender: Node, header: Header) -> str | None:

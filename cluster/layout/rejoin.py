@@ -44,7 +44,7 @@ def may_rejoin(context: LayoutContext, header: Header, kind: int) -> bool:
 def reject(context: LayoutContext, header: Header, link: Link) -> None:
     """Tell the sender that we do not know it, and who now owns the slots that it claims."""
     if header.replica_of is None:
-        ownership.send_update(context, link, header, bitmap_to_bits(header.slots))
+        ownership.correct_claim(context, link, header, bitmap_to_bits(header.slots))
     desired_states.send(context, header.sender, link, UNKNOWN_NODE)
 
 

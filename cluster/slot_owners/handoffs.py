@@ -18,7 +18,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from shoal.cluster.bus.messages import Header, Update
+from shoal.cluster.bus.messages import Header
 from shoal.cluster.effects import PersistConfig
 from shoal.cluster.events import ClaimSlots, DropHandoff, HandoffEvent, HandoffsCopied, SaveHandoff
 from shoal.cluster.health import cluster_state
@@ -177,7 +177,7 @@ def receive_header(context: SlotContext, sender: Node, header: Header, link: Lin
         context.changed()  # wakes the server, whose claim may be waiting for this header
     target = sender.primary
     if target is not None and header.config_epoch < target.config_epoch and given_to(context.view, target):
-        context.send(link, Update(context.header(), target.config_epoch, target.id, target.bitmap))
+        context.send_update(link, target)
 
 
 def has_missed_import(view: ClusterView, node: Node, slots: bytes) -> bool:

@@ -55,7 +55,7 @@ def contradicts_ownership(context: Context, sender: Node, message: Ping, link: L
         node.is_failing and view.is_address_reused(node) for node in sender.replicas
     )
     if has_last_copy and may_resume and message.extensions.shard_id:
-        context.send(link, Update(context.header(), sender.config_epoch, sender.id, sender.bitmap))
+        context.send_update(link, sender)
     return True
 
 

@@ -40,7 +40,7 @@ def receive_claim(context: SlotContext, sender: Node, header: Header, link: Link
         _record_dropped_claims(context, sender, header.config_epoch, claimed, link)
         doubtful = _doubtful_slots(context, sender, header.config_epoch, link)
         _resolve_claim(context, sender, header.config_epoch, claimed & ~doubtful)
-    send_update(context, link, header, claimed & ~sender.shard_primary.slot_bits)
+    correct_claim(context, link, header, claimed & ~sender.shard_primary.slot_bits)
 
 
 def _doubtful_slots(context: Context, sender: Node, config_epoch: int, link: Link) -> int:
@@ -272,12 +272,11 @@ def _may_save_release_later(context: Context, claimant: Node, won: int) -> bool:
     )
 
 
-def send_update(context: Context, link: Link | None, header: Header, outdated: int) -> None:
+def correct_claim(context: Context, link: Link | None, header: Header, outdated: int) -> None:
     """Send an UPDATE to a node that claims a slot whose owner has a greater epoch.
 
     A primary that was failed over returns with its old claim. Without an UPDATE, it would find out only when
     the new owner pings it. It gets one for each owner, or it would serve the other slots until its next ping.
-    An UPDATE leaves out the slots that its owner has dropped. Its epoch could beat that of their next owner.
     Our own replica gets one whatever the epochs, because it shows our epoch with slots that we gave away.
     """
     outdated &= ~context.view.unclaimed_bits
@@ -287,8 +286,7 @@ def send_update(context: Context, link: Link | None, header: Header, outdated: i
     for owner in context.view.nodes.values():
         is_news = (is_own_replica or owner.config_epoch > header.config_epoch) and owner.id != header.sender
         if is_news and owner.slot_bits & outdated:
-            claim = bits_to_bitmap(without(owner.slot_bits, context.view.unclaimed_bits))
-            context.send(link, Update(context.header(), owner.config_epoch, owner.id, claim))
+            context.send_update(link, owner)
 
 
 def receive_update(context: SlotContext, sender: Node, message: Update) -> None:

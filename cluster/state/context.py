@@ -28,6 +28,7 @@ from shoal.cluster.bus.messages import (
 )
 from shoal.cluster.effects import Effect, Level, LogLine, PersistConfig, ResumeWrites, Send
 from shoal.cluster.settings import ClusterSettings, Dataset
+from shoal.cluster.slot_sets import bits_to_bitmap, without
 from shoal.cluster.state.changes import Outline, differences
 from shoal.cluster.state.health import Health, HealthReport, ProgressTracker
 from shoal.cluster.state.history import History, Kind, Note, Tag
@@ -400,6 +401,14 @@ class Context:
             self.view.messages_sent[kind] += packet_count(message)
         link.pings += kind in _ANSWERED_BY_PONG
         self.effects.append(Send(link.id, message))
+
+    def send_update(self, link: Link | None, owner: Node) -> None:
+        """Pass the claim of `owner` on in an UPDATE.
+
+        The slots that it has dropped are left out, because its epoch could beat that of their next owner.
+        """
+        claimed = without(owner.slot_bits, self.view.unclaimed_bits)
+        self.send(link, Update(self.header(), owner.config_epoch, owner.id, bits_to_bitmap(claimed)))
 
     def broadcast(self, message: Message) -> None:
         """Send a message to every connected node that has completed its handshake."""

@@ -47,6 +47,16 @@ def test_a_claim_with_a_smaller_epoch_loses_and_gets_one_update() -> None:
     assert (update.node, update.config_epoch) == (C, 3)
 
 
+def test_a_candidate_is_told_the_epoch_of_its_primary_without_the_slots_that_it_has_dropped() -> None:
+    stage = Stage(B)
+    kept = slots_to_bitmap(range(1, 5461))
+    stage.receive(A, stage.ping(A, current_epoch=5, config_epoch=5, slots=kept))
+    stage.fails(A, by=C)
+    stage.receive(D, FailoverAuthRequest(stage.header(D, current_epoch=6, config_epoch=1, slots=ALL_OF_A)))
+    (update,) = stage.sent(Update, to=D)
+    assert (update.node, update.config_epoch, update.slots) == (A, 5, kept)
+
+
 def test_any_claim_wins_an_unassigned_slot() -> None:
     stage = Stage(B)
     stage.ask(ev.DelSlots((16383,)))
