@@ -13,6 +13,7 @@ import errno
 import os
 from _thread import start_new_thread
 from collections.abc import Callable, Iterable, Iterator
+from concurrent.futures import Future
 from contextlib import contextmanager, suppress
 from functools import cached_property, partial, wraps
 from pathlib import Path
@@ -52,6 +53,8 @@ class Disk:
 
     system: System = SYSTEM
     """The clocks and tasks of the code that uses this disk."""
+    _closing: Future[None] | None = None
+    """The last call of `close_in_background`."""
 
     @cached_property
     def watch(self) -> DiskWatch:
@@ -119,6 +122,17 @@ class Disk:
         """Remove a file, ignoring errors."""
         with suppress(OSError):
             self.remove(path)
+
+    def close_in_background(self, fd: int) -> None:
+        """Close a replaced file in a thread, unless the previous one is still being closed.
+
+        This frees its blocks, which can take milliseconds even for one, as with the mount option `discard`.
+        One thread at a time keeps a slow disk from using up the descriptors.
+        """
+        if self._closing is None or self._closing.done():
+            self._closing = self.system.start_thread(partial(self.close, fd))
+        else:
+            self.close(fd)
 
     # --- watched fsyncs: `size` is the number of bytes to flush -----------------------------------
 

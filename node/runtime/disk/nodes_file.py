@@ -119,7 +119,10 @@ class NodesFile:
     def _replace(self, fd: int, new: Path, data: bytes, *, fsync: bool) -> None:
         """Write `data` to the open file `new`, lock it and rename it to nodes.conf. Close the old file."""
         self.disk.write_and_rename(fd, new, self.path, [data], fsync=fsync, prepare=self._lock)
-        self.disk.close(self._locked_fd)
+        if self._reserves.are_allocated:
+            self.disk.close_in_background(self._locked_fd)
+        else:  # the disk may be full, and the next save may need the old file or its space
+            self.disk.close(self._locked_fd)
         self._locked_fd = fd
         self._is_padded = is_padded(data)
 

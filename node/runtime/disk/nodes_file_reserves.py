@@ -43,6 +43,11 @@ class Reserves:
         self._allocated_bytes = 0
         """The size that both reserves are known to have. It spares an ordinary save the system calls."""
 
+    @property
+    def are_allocated(self) -> bool:
+        """Whether both reserves are known to exist. After `take`, that needs space on the disk again."""
+        return self._allocated_bytes > 0
+
     def allocate(self, state_bytes: int) -> None:
         """Create or extend the reserves for a nodes.conf of this size, as far as the disk has space."""
         wanted = max(RESERVE_BYTES, 2 * state_bytes)

@@ -149,6 +149,9 @@ class FaultyDisk(Disk):
         super().close(fd)
         self._paths.pop(fd, None)
 
+    def close_in_background(self, fd: int) -> None:
+        self.close(fd)  # a thread could outlast `close_all`
+
 
 class WriterOnFaultyDisk:
     """An in-process `Writer`, so that faults also reach background saves."""

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+from concurrent.futures import Future
 from dataclasses import replace
 from pathlib import Path
 
@@ -13,6 +15,7 @@ from shoal.cluster.state.saved import SavedConfig, SavedNode
 from shoal.node.runtime.disk.disk import Disk
 from shoal.node.runtime.disk.nodes_file import NodesFile, NodesFileError
 from shoal.node.runtime.disk.nodes_file_reserves import RESERVE_BYTES
+from shoal.node.runtime.system import System
 from tests.unit.runtime.disk.faulty_disk import Crash, FaultyDisk
 
 
@@ -73,6 +76,55 @@ def test_a_durable_save_survives_a_power_loss(tmp_path: Path) -> None:
     disk.lose_unsynced()
     disk.close_all()
     assert saved_epoch(path) == 2
+
+
+class StalledThreads(System):
+    """Its threads run only in `finish`."""
+
+    def __init__(self) -> None:
+        self.threads: list[tuple[Callable[[], None], Future[None]]] = []
+
+    def start_thread(self, function: Callable[[], None]) -> Future[None]:
+        future: Future[None] = Future()
+        self.threads.append((function, future))
+        return future
+
+    def finish(self) -> None:
+        while self.threads:
+            function, future = self.threads.pop()
+            future.set_result(function())
+
+
+class SlowClosingDisk(FaultyDisk):
+    close_in_background = Disk.close_in_background
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.system = StalledThreads()
+
+
+def test_replaced_files_are_closed_in_one_thread_at_a_time(tmp_path: Path) -> None:
+    disk = SlowClosingDisk()
+    file = NodesFile(tmp_path / "nodes.conf", disk)
+    file.load()
+    for _ in range(2):
+        for epoch in range(3):
+            file.save(state(epoch), fsync=False)
+        assert len(disk.system.threads) == 1
+        disk.system.finish()
+    disk.close_all()
+
+
+def test_on_a_full_disk_a_replaced_file_is_closed_before_its_next_use(tmp_path: Path) -> None:
+    path, disk = tmp_path / "nodes.conf", SlowClosingDisk()
+    file = NodesFile(path, disk)
+    file.load()
+    for epoch in range(5):
+        disk.at, disk.fault = len(disk.calls), "ENOSPC"
+        file.save(state(epoch), fsync=False)
+        assert not disk.system.threads
+    disk.close_all()
+    assert saved_epoch(path) == 4
 
 
 def test_the_file_stays_locked_across_saves(tmp_path: Path) -> None:
