@@ -21,16 +21,25 @@ class OtherTasks(trio.abc.Instrument):
         self._statistics = statistics
         self._reactor = reactor
         self._began_ns = 0
+        self._deadline: float | None = None
+        """The first of trio's deadlines, or None if a task has run since it was read."""
         self.runnable: set[trio.lowlevel.Task] = set()
         """The tasks that wait to run. trio's own statistics leave out those of the batch that is running."""
         self.wakeup_fd = _trio_epoll_fd(reactor)
         """Readable when a socket, a thread or a signal has work for a task. None if that is unknown."""
 
     def idle_seconds(self) -> float:
-        """How long no task needs to run, unless `wakeup_fd` becomes readable."""
+        """How long no task needs to run, unless `wakeup_fd` becomes readable.
+
+        The reactor asks after each full turn, and trio's statistics are slow. So they are read again only
+        after a step of a task. A turn may start or wake a task, but must not set a cancel scope's deadline.
+        """
         if self.runnable or self.wakeup_fd is None:
             return 0
-        return max(trio.lowlevel.current_statistics().seconds_to_next_deadline, 0)
+        now = trio.current_time()
+        if self._deadline is None:
+            self._deadline = now + trio.lowlevel.current_statistics().seconds_to_next_deadline
+        return max(self._deadline - now, 0)
 
     def are_idle(self) -> bool:
         """Whether no task needs to run now."""
@@ -45,6 +54,7 @@ class OtherTasks(trio.abc.Instrument):
 
     def before_task_step(self, task: trio.lowlevel.Task) -> None:
         self.runnable.discard(task)
+        self._deadline = None
         self._began_ns = perf_counter_ns()
 
     def after_task_step(self, task: trio.lowlevel.Task) -> None:

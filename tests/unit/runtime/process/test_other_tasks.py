@@ -36,6 +36,20 @@ async def test_tasks_are_idle_until_their_first_deadline(nursery, mock_clock):
     assert others.idle_seconds() == 3
 
 
+async def test_the_deadline_is_read_again_only_after_a_task_has_run(nursery, mock_clock, monkeypatch):
+    others, reads = watch(), []
+    read = trio.lowlevel.current_statistics
+    monkeypatch.setattr(trio.lowlevel, "current_statistics", lambda: reads.append(1) or read())
+    nursery.start_soon(trio.sleep, 5)
+    await wait_all_tasks_blocked()
+    assert others.idle_seconds() == 5
+    mock_clock.jump(1)
+    assert (others.idle_seconds(), len(reads)) == (4, 1)
+    nursery.start_soon(trio.sleep, 2)
+    await wait_all_tasks_blocked()
+    assert (others.idle_seconds(), len(reads)) == (2, 2)
+
+
 async def test_a_busy_task_counts_wherever_it_is_in_the_batch(nursery):
     async def stay_busy() -> None:
         while True:
