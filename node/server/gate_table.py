@@ -2,7 +2,7 @@
 
 Clients' commands, queued commands and scripts' commands all pass this table, in both builds. A replay does
 not. `Gate` explains the columns. Compiled code leaves a command to Python if any gate closes it,
-except for a write that names none of the keys in flight.
+except for a write that names none of the keys in flight, and for the command after ASKING in an open slot.
 A gate that keeps a node from serving takes its `when` from `conditions/table.py`, so that operators see it.
 
 A client with `is_link` is the connection on which a node's proxy forwards its clients' commands.
@@ -75,6 +75,7 @@ CANNOT_SAVE = (
 )
 
 # The gates that compiled code knows by name
+ASKING_NEEDS_PYTHON = "ASKING needs Python"
 MARKER_FOR_A_WRITE = "marker for a write"
 MARKER_FOR_A_READ = "marker for a read"
 REPLICA_NEEDS_PYTHON = "replica needs Python"
@@ -238,8 +239,10 @@ GATES = (
     Gate("cluster is down", ALL, None, script=None,
          when=lambda g: not g.cluster_ok),
     Gate("client needs Python", ALL, None, script=None,
-         client=lambda c: (c.asking or c.no_touch or c.reply_mode is not ReplyMode.ON or c.is_redirect_target
+         client=lambda c: (c.no_touch or c.reply_mode is not ReplyMode.ON or c.is_redirect_target
                            or c.is_replay or c.divert or c.unreceived_pops)),
+    Gate(ASKING_NEEDS_PYTHON, ALL, None, script=None,
+         client=lambda c: c.asking),
     Gate(REPLICA_NEEDS_PYTHON, ALL, None, script=None,
          client=lambda c: c.is_replica_link),
 )

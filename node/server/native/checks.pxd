@@ -13,7 +13,7 @@ cdef class Checks:
     cdef Commands _commands
     cdef uint64_t _need_python  # the gates whose rules are not compiled
     cdef uint64_t _closing_exec, _for_markers, _for_read_markers, _for_replicas, _for_slots
-    cdef uint64_t _for_keys_in_flight
+    cdef uint64_t _for_keys_in_flight, _for_asking
     cdef bint _has_whole_databases
     cdef set _marker_requests
 
@@ -40,6 +40,7 @@ cdef class Checks:
     cdef int begin_client(self, session) except -1
     cdef int _check_home_slot(self, session) except -1
     cdef void end_client(self) noexcept
+    cdef bint is_asking(self) noexcept
     cdef bint is_open(self, Command command) except -1
     cdef int check(self, Command command, const Slice* argv, Py_ssize_t argc) except -2
     cdef int check_in_open_slot(
@@ -52,6 +53,7 @@ cdef class Checks:
 
     cdef bint _is_closed(self, Command command) except -1
     cdef bint _passes_keys_in_flight(self, Command command, const Slice* argv, Py_ssize_t argc) except -1
+    cdef bint _passes_despite_asking(self, Command command, const Slice* argv, Py_ssize_t argc) except -1
     cdef bint _serves_open_slot(self, Command command, int slot, bint has_all_keys) except -1
     cdef int _check_by_declaration(self, Command command, const Slice* argv, Py_ssize_t argc) except -2
     cdef bint serves(self, Command command, int slot) except -1

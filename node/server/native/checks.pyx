@@ -17,7 +17,13 @@ from shoal.node.server.native.requests cimport NO_SLOT, REFUSED, arguments_of
 
 from shoal.node.commands.spec import Flag
 from shoal.node.server.gate_checks import GateChecks
-from shoal.node.server.gate_table import MARKER_FOR_A_READ, MARKER_FOR_A_WRITE, REPLICA_NEEDS_PYTHON, SLOT
+from shoal.node.server.gate_table import (
+    ASKING_NEEDS_PYTHON,
+    MARKER_FOR_A_READ,
+    MARKER_FOR_A_WRITE,
+    REPLICA_NEEDS_PYTHON,
+    SLOT,
+)
 from shoal.node.server.scripting.checks import possible_flags
 from shoal.node.server.state import command_entry
 from shoal.node.server.state.gates import has_keys_in_flight
@@ -46,6 +52,7 @@ cdef class Checks:
         self._for_markers = gates.mask(lambda gate: gate.name in (MARKER_FOR_A_WRITE, MARKER_FOR_A_READ))
         self._for_read_markers = gates.mask(lambda gate: gate.name == MARKER_FOR_A_READ)
         self._for_replicas = gates.mask(lambda gate: gate.name == REPLICA_NEEDS_PYTHON)
+        self._for_asking = gates.mask(lambda gate: gate.name == ASKING_NEEDS_PYTHON)
         self._for_slots = gates.mask(lambda gate: gate.name == SLOT)
         self._for_keys_in_flight = gates.mask(
             lambda gate: gate.when is has_keys_in_flight and gate.refusal is GateChecks.hold_leaving
@@ -92,6 +99,10 @@ cdef class Checks:
 
     cdef void end_client(self) noexcept:
         self._session = None
+
+    cdef bint is_asking(self) noexcept:
+        """Whether the client has sent ASKING. If so, only `check_in_open_slot` allows a command."""
+        return self._closed & self._for_asking != 0
 
     cdef bint is_open(self, Command command) except -1:
         """Whether no gate needs Python for this command, or for any script that it may run."""
@@ -158,13 +169,14 @@ cdef class Checks:
     ) except -2:
         """`check` again for a command that it has refused, in case its slot is MIGRATING or IMPORTING.
 
-        The result depends on which keys exist. So the command must be the next to run.
+        The result depends on which keys exist. So the command must be the next to run. The caller must then
+        end the client's ASKING.
         """
         if self.served is None or command.kind != HANDLER or command.is_irregular or not command.has_keys:
             return REFUSED
         if not command.min_args <= argc <= command.max_args:
             return REFUSED
-        if not (self.is_open(command) or self._passes_keys_in_flight(command, argv, argc)):
+        if not self._passes_despite_asking(command, argv, argc):
             return REFUSED
         cdef const Slice* keys = argv + command.first_key
         cdef Py_ssize_t position = 0, span = _key_span(command, argc)
@@ -184,8 +196,16 @@ cdef class Checks:
             return REFUSED
         return slot
 
+    cdef bint _passes_despite_asking(self, Command command, const Slice* argv, Py_ssize_t argc) except -1:
+        """Whether the command passes all gates but that for ASKING."""
+        cdef uint64_t closed = self._closed
+        self._closed &= ~self._for_asking
+        cdef bint passes = self.is_open(command) or self._passes_keys_in_flight(command, argv, argc)
+        self._closed = closed
+        return passes
+
     cdef bint _serves_open_slot(self, Command command, int slot, bint has_all_keys) except -1:
-        """The common cases of `route`: a source that still has the keys, and a target that restores one."""
+        """The common cases of `route`: a source that still has the keys, and a target that is asked."""
         cluster = self._context.cluster
         if cluster is None or self._gates.paused_slots or self._gates.exported_slots:
             return False
@@ -195,7 +215,9 @@ cdef class Checks:
             return False
         if owner is view.myself and slot in view.migrating:
             return has_all_keys
-        return slot in view.importing and command.key_count == 1 and bool(command.entry.flag_bits & ASKING)
+        if slot not in view.importing or not (self.is_asking() or command.entry.flag_bits & ASKING):
+            return False
+        return has_all_keys or command.key_count == 1
 
     cdef int check_nested(self, Command command, const Slice* argv, Py_ssize_t argc) except -2:
         """`check` within a script or a transaction that runs now. Some gates concern only the outermost."""

@@ -77,6 +77,7 @@ cdef class NativeDispatcher:
     cdef int _call_python(self, session, Request* request, Nesting nesting) except -1
     cdef int _call_reworded(self, session, const Request* request) except -1
     cdef int _forget_client(self, Command command) except -1
+    cdef int _end_asking(self) except -1
     cdef int _track(self, const Request* request) except -1
     cdef int _finish_tracking(self, Command command) except -1
 

@@ -204,6 +204,7 @@ cdef class NativeDispatcher:
         cdef Share ahead = share[0]
         cdef Request* request = self._batch
         cdef int index, count = 0, used = 0
+        cdef bint was_asking = self.checks.is_asking()  # if so, its gate keeps the batch to one command
         while count < MAX_BATCH_COMMANDS:
             request = self._batch + count
             if not read(&ahead, request, self._arguments + used, MAX_BATCH_ARGUMENTS - used):
@@ -226,6 +227,8 @@ cdef class NativeDispatcher:
             skip(share, request)
             self.timing.meter_call(self.call.db, request, self.finish(request))
             self.serve_blocked()
+        if count and was_asking:
+            self._end_asking()
         if count and is_kind(request, CONNECTION):
             share.may_have_grown = True
             self._forget_client(<Command>request.command)
@@ -315,6 +318,12 @@ cdef class NativeDispatcher:
         if command.is_subscription and _have_observers_changed(self.call):
             self.publish()
         else:
+            self.leave()
+
+    cdef int _end_asking(self) except -1:
+        """End ASKING after the command that has used it, unless that is blocked. See `Replies.send`."""
+        if load(self._session, BLOCKED) is None:
+            self._session.asking = False
             self.leave()
 
     cdef int _track(self, const Request* request) except -1:

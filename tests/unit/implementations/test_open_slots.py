@@ -110,3 +110,36 @@ def test_a_target_restores_keys_but_serves_no_client_without_asking():
     assert (node.client()(*restore), node.python_calls) == ("OK", 0)
     assert node.run(f"GET {key}")[0].startswith("MOVED")
     assert node.run(f"ASKING; GET {key}") == ["OK", "v"]
+
+
+@pytest.fixture
+def target() -> Node:
+    node = Node()
+    node.set_slot(key_slot(node.theirs.encode()), "IMPORTING")
+    return node
+
+
+def test_a_target_serves_the_command_after_asking(target):
+    key = f"{{{target.theirs}}}"
+    commands = f"ASKING; SET {key}1 a; ASKING; INCR {key}2; ASKING; MGET {key}1 {key}2"
+    assert target.count(commands) == (["OK", "OK", "OK", 1, "OK", ["a", "1"]], 0)
+
+
+@pytest.mark.parametrize("command", ["SET {key} v", "INCRBY {key} x", "PING", "GET {{b}}1"])
+def test_asking_lasts_for_one_command(target, command):
+    key = target.theirs
+    assert target.run(f"ASKING; {command.format(key=key)}; GET {key}")[2].startswith("MOVED")
+
+
+def test_a_target_refuses_several_keys_until_all_have_arrived(target):
+    key = f"{{{target.theirs}}}"
+    assert target.run(f"ASKING; SET {key}1 a; ASKING; MGET {key}1 {key}2")[3].startswith("TRYAGAIN")
+
+
+def test_asking_ends_when_a_blocked_command_is_served(target):
+    key = target.theirs
+    waiting = send(target.client(), f"ASKING; BLPOP {key} 0; LLEN {key}")
+    assert target.run(f"ASKING; RPUSH {key} a; LLEN {key}")[2].startswith("MOVED")
+    target.pass_time(1)
+    _, popped, length = waiting.received()
+    assert popped == [key, "a"] and length.startswith("MOVED")
