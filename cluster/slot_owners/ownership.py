@@ -212,10 +212,11 @@ def _on_slots_lost(context: SlotContext, claimant: Node, lost: int, *, were_migr
     has_slots = me.shard_primary.slot_count > 0
     if claimant.is_in_shard_of(me):
         context.imported_bits.clear()  # a replaced primary must not defend its last slots
-    successor = claimant if claimant.is_in_shard_of(me) else own_shard(view).owner
-    if successor is not None and not has_slots:
-        own_role.follow_new_owner(context, successor)
-        return
+    if not has_slots:
+        successor = claimant if claimant.is_in_shard_of(me) else own_shard(view).owner
+        if successor is not None:
+            own_role.follow_new_owner(context, successor)
+            return
     not_copied = lost & ~handoffs.given_to(view, claimant)
     open_slots.keep_lost_keys(context, claimant, not_copied)
     if me.is_primary:
