@@ -2,6 +2,7 @@
 
 - `cluster_mode` feeds events to the state machine and applies its effects to the server. Start there.
 - `served_slots` maintains the table of slots that the compiled dispatcher reads.
+- `slot_losses` tells when clients may be left in a slot that has gone.
 - `settings` turns directives into the state machine's settings.
 - `migrate` and `doubt_log` are the source's side of MIGRATE.
 - `imported_keys` and `import_replies` are the target's.

@@ -79,6 +79,7 @@ from shoal.node.server.cluster.settings import CLUSTER_DIRECTIVES, apply_config
 from shoal.node.server.cluster.single_shard.sentinel_events import SentinelEvents
 from shoal.node.server.cluster.single_shard.sentinel_failover import answer_failover
 from shoal.node.server.cluster.single_shard.single_shard import SingleShard, check_slots_may_move
+from shoal.node.server.cluster.slot_losses import SlotLosses
 from shoal.node.server.cluster.slot_releases import SlotReleases
 from shoal.node.server.cluster.trial_login import TrialLogin
 from shoal.node.server.obligations import Obligations
@@ -159,7 +160,6 @@ class ClusterMode:
         self.machine = machine
         self.view = machine.view
         self._replication = replication
-        replication.psync_server.tell_cluster = self.step
         self.loading_replicas: LoadingReplicas | None = None
         """Set from the start until this node first serves."""
         self._propagation = propagation
@@ -199,6 +199,7 @@ class ClusterMode:
         self._primary_id: str | None = None
         assert context.gates.served is not None
         self._served_slots = ServedSlots(context.gates.served)
+        self._losses = SlotLosses()
         self.releases = SlotReleases(machine.view, blocked_on_keys.clients)
         self.hidden_slots = 0
         """The slot set whose keys are only the copy of a migration."""
@@ -209,7 +210,12 @@ class ClusterMode:
         self.on_durable_mode_changed: Callable[[], None] = lambda: None
         self.on_promotion: Callable[[str | None], None] = lambda predecessor: None
         """Called with the ID of the primary that this node has replaced, or None if it may lack writes."""
-        context.cluster = self.machine
+        self._attach()
+
+    def _attach(self) -> None:
+        """Let the parts that were created earlier reach the machine, and copy its view to the gates."""
+        self._replication.psync_server.tell_cluster = self.step
+        self._context.cluster = self.machine
         self.update_gates()
 
     def _start_single_shard(self, sentinel_pubsub: PubSub) -> None:
@@ -309,6 +315,7 @@ class ClusterMode:
 
     def _apply_urgent_changes(self) -> None:
         """Apply those changes of the view that cannot wait for the end of the turn."""
+        self._losses.update(self.view)
         if self._single_shard is not None:
             self._single_shard.update()
         if self.view.myself.is_replica:
@@ -490,15 +497,22 @@ class ClusterMode:
             return  # one update covers all steps of a turn, which may move thousands of slots
         self._is_topology_stale = False
         self.update_gates()
-        if not self._context.gates.delays_clients:
-            self._blocked_on_keys.redirect_clients()
+        self._losses.update(self.view)
+        if self._losses.needs_scan:
+            self._leave_lost_slots()
         self._postponed.retry_soon()
-        self._pubsub.leave_slots(self._is_ours)
-        self._break_watches()
         self.releases.end_waits()
         self._publish_sentinel_events()
         for watcher in self.topology_watchers:
             watcher()
+
+    def _leave_lost_slots(self) -> None:
+        """Redirect the blocked clients of slots that are not served here, and end their other ties."""
+        if not self._context.gates.delays_clients:
+            self._losses.needs_scan = False
+            self._blocked_on_keys.redirect_clients()
+        self._pubsub.leave_slots(self._is_ours)
+        self._break_watches()
 
     def update_gates(self) -> None:
         """Copy the cluster state and the served slots to the flags that are checked before each command."""

@@ -42,13 +42,28 @@ def test_the_awaited_replicas_are_looked_up_once_for_each_view(monkeypatch):
     assert len(lookups) == 2
 
 
-def test_only_the_blocked_clients_of_an_open_slot_are_routed_again(monkeypatch):
+def test_blocked_clients_are_routed_again_only_once_their_slot_has_gone(monkeypatch):
     member, routed = serving_member(), []
     moving, staying = channel_of(member, A, "moving"), channel_of(member, A, "staying")
     for key in (moving, staying):
         member.client().send(f"BLPOP {key} 0\r\n".encode())
     module = sys.modules[type(member.server.blocked_on_keys).__module__]
     monkeypatch.setattr(module, "route_blocked", lambda key, **_: routed.append(key.decode()) or SERVE)
-    member.client()("CLUSTER", "SETSLOT", key_slot(moving.encode()), "MIGRATING", B)
+    slot, view = key_slot(moving.encode()), member.cluster.view
+    member.client()("CLUSTER", "SETSLOT", slot, "MIGRATING", B)
+    member.topology_changes()
+    assert routed == []
+    view.assign(1 << slot, view.nodes[B])
+    member.client()("CLUSTER", "SETSLOT", 0, "MIGRATING", B)
     member.topology_changes()
     assert routed == [moving]
+
+
+def test_a_watch_ends_with_an_import_that_began_in_the_same_turn():
+    member = serving_member()
+    tool, client, key = member.client(), member.client(), channel_of(member, B)
+    tool("CLUSTER", "SETSLOT", key_slot(key.encode()), "IMPORTING", B)
+    assert (client("ASKING"), client("WATCH", key)) == ("OK", "OK")
+    member.cluster.view.close_all_slots()
+    member.topology_changes()
+    assert client.session.watched_changed
