@@ -1,6 +1,7 @@
 """`python -m tests.bench.key_by_key`: `redis-cli --cluster reshard` between two of three primaries.
 
 The keys are spread over all slots. So each slot has few, and most of the work is opening and closing it.
+The duration is compared with Redis 8.8, and the CPU time with Redis 7.0.
 """
 
 from __future__ import annotations
@@ -23,9 +24,9 @@ from tests.peers import REDIS7_CLI
 from tests.processes.mixed_cluster import id_of
 from tests.processes.nodes import Node, running_cluster
 
-REFERENCE = "redis7"
 VALUE = b"x" * 100
-TITLES_AND_TARGETS = (("Seconds", 2), ("Nodes' CPU seconds", None))
+TARGETS = (("Seconds", "redis88", 1.5), ("Nodes' CPU seconds", "redis7", 2))
+"""For each figure of a round: its title, the server to compare with, and the greatest ratio."""
 
 
 def _fill(node: Node, count: int) -> None:
@@ -74,21 +75,24 @@ def measure(options: Namespace) -> dict[str, list[tuple[float, float]]]:
 
 
 def main() -> int:
-    """Print the figures; exit status 1 if Shoal misses the target."""
-    parser = argument_parser(__doc__, servers=("shoal", REFERENCE))
-    parser.add_argument("--slots", type=int, default=500)
+    """Print the figures; exit status 1 if Shoal misses a target."""
+    parser = argument_parser(__doc__, servers=("shoal", "redis88", "redis7"))
+    parser.add_argument("--slots", type=int, default=2000)
     parser.add_argument("--keys", type=int, default=100_000, help="in the whole cluster")
     parser.add_argument("--replicas", type=int, default=0, help="of each primary")
     parser.add_argument("--aof", action="store_true")
     parser.add_argument("--load", action="store_true", help="a client writes and reads the moving slots")
-    parser.add_argument("--rounds", type=int, default=5)
+    parser.add_argument("--rounds", type=int, default=3)
     options = parse_options(parser)
     measured = measure(options)
-    table = Table(f"{options.slots} slots", options.servers, reference=REFERENCE)
-    for column, (title, target) in enumerate(TITLES_AND_TARGETS):
+    tables = []
+    for column, (title, reference, target) in enumerate(TARGETS):
         medians = {name: median(figures[column] for figures in rounds) for name, rounds in measured.items()}
+        heading = f"{options.slots} slots, to {PROGRAMS[reference].title}"
+        table = Table(heading, options.servers, reference=reference)
         table.add(title, medians, at_most=target)
-    return exit_status(table)
+        tables.append(table)
+    return exit_status(*tables)
 
 
 if __name__ == "__main__":
