@@ -1,7 +1,7 @@
 """SETSLOT NODE on the owner of a slot: giving the slot to another node.
 
-How it arises: a tool sends NODE to the target and then to the source. The target's claim may still be waiting
-for its next announcement.
+How it arises: a tool sends NODE to the target and then to the source. The target's claim may still be under
+way, or waiting for its next announcement.
 Why it matters: if the source released the slot at once and the target died before announcing its claim, the
 slot would have no owner. The target's replicas do not yet know that it is theirs.
 The rule: the source marks the slot as migrating and pings the target. The answer normally has the claim. If
@@ -12,6 +12,7 @@ Why it ends: without an answer within the node timeout, the request fails and th
 
 from __future__ import annotations
 
+from shoal.cluster.bus.messages import MessageType
 from shoal.cluster.membership import pings
 from shoal.cluster.membership.links import handshake_timeout_ms
 from shoal.cluster.slot_owners import ownership
@@ -19,6 +20,23 @@ from shoal.cluster.slot_owners.context import SlotContext
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.node import Node
 from shoal.cluster.state.view import Release
+
+
+def send_claim(context: Context, source: Node) -> None:
+    """On the target: send our claim to the source of a finished import, so that it need not ask.
+
+    This one PONG replaces three packets: the source's PING, our PONG and an UPDATE for the PING's outdated
+    claim. It is only a shortcut. If it is lost or late, the source still asks.
+    """
+    if context.myself.replicas:
+        return  # they lack the claim too, and a successor would not take over a slot that the source has left
+    if context.now_ms >= pings.announcement_due_ms(context):
+        return  # this step announces the claim to all nodes
+    if source in context.view.importing.values():
+        return  # the last slot of a batch sends the claim for all
+    if not source.owns_slots:
+        return  # the source would become a replica, and refuse the tool's SETSLOT
+    pings.send_ping(context, source, MessageType.PONG)
 
 
 def begin(context: Context, slot: int, target: Node) -> None:

@@ -113,11 +113,13 @@ def _set_node(context: SlotContext, request: SetSlotNode) -> None:
         return
     view.assign(1 << slot, node)
     if node is me and slot in view.importing:
-        open_slots.protect_import(context, slot, view.importing[slot])
+        source = view.importing[slot]
+        open_slots.protect_import(context, slot, source)
         view.mark_importing(slot, None)
         epochs.bump_without_consensus(context)
         # Keep the target of an earlier atomic migration from claiming the slot if it returns.
         fencing.outdate_migration(context, slot)
+        releases.send_claim(context, source)
     context.changed(announce=node is me)
 
 

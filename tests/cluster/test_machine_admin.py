@@ -206,6 +206,60 @@ def test_a_slot_moves_from_one_primary_to_another() -> None:
     assert not source.view.migrating and not target.view.importing
 
 
+def finish_import(stage: Stage, slot: int) -> list[str]:
+    """Take an open slot, and return the nodes that get the claim at once."""
+    assert stage.ask(ev.SetSlotNode(slot, B)) == "OK"
+    return [node for node in (A, C, D, E) if stage.sent(Ping, to=node)]
+
+
+def test_the_source_gets_the_claim_once_for_each_batch_of_slots_and_the_others_wait() -> None:
+    stage = Stage(B)
+    stage.wait(100)
+    for slot in range(3):
+        stage.ask(ev.SetSlotImporting(slot, A))
+    assert [finish_import(stage, slot) for slot in range(3)] == [[A, C, D, E], [], [A]]
+    (pong,) = stage.sent(Ping)
+    assert (pong.kind, pong.header.slots) == (MessageType.PONG, stage.view.myself.bitmap)
+
+
+def test_a_due_announcement_is_the_only_packet_for_the_source() -> None:
+    stage = Stage(B)
+    stage.wait(100)
+    stage.ask(ev.SetSlotImporting(0, A))
+    finish_import(stage, 0)
+    assert len(stage.sent(Ping, to=A)) == 1
+
+
+def test_a_new_epoch_is_on_disk_before_the_source_gets_the_claim() -> None:
+    stage = Stage(B)
+    stage.wait(100)
+    stage.ask(ev.BumpEpoch())
+    stage.receive(C, stage.ping(C, current_epoch=9))
+    stage.ask(ev.SetSlotImporting(0, A))
+    assert finish_import(stage, 0) == [A]
+    send = next(effect for effect in stage.effects if isinstance(effect, fx.Send))
+    assert stage.effects.index(fx.PersistConfig(fsync=True)) < stage.effects.index(send)
+
+
+def test_a_source_does_not_get_the_claim_before_the_replicas_of_the_target() -> None:
+    stage = Stage(A)
+    stage.wait(100)
+    stage.ask(ev.BumpEpoch())
+    stage.ask(ev.SetSlotImporting(5461, B))
+    assert stage.ask(ev.SetSlotNode(5461, A)) == "OK"
+    assert not stage.sent(Ping)
+
+
+def test_a_source_gets_no_early_claim_of_its_last_slot() -> None:
+    """As a replica, it would refuse the tool's next SETSLOT."""
+    stage = Stage(B)
+    stage.wait(100)
+    stage.view.assign(stage.view.nodes[A].slot_bits ^ 1, stage.view.nodes[C])
+    stage.ask(ev.BumpEpoch())
+    stage.ask(ev.SetSlotImporting(0, A))
+    assert finish_import(stage, 0) == []
+
+
 def test_the_source_keeps_a_slot_until_the_target_claims_it() -> None:
     stage = Stage(B, keys={})
     assert stage.ask(ev.SetSlotNode(5461, C)) == "OK"

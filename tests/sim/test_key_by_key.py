@@ -117,3 +117,23 @@ def test_a_slot_keeps_its_owner_if_the_target_dies_before_it_announces_its_claim
     cluster.run_until(cluster.is_settled, "the replica takes over")
     assert str(*cluster.ask_all(source, [("GET", KEY)])) == f"ASK 0 {replica.host}:6379"
     assert cluster.ask_all(replica, [("ASKING",), ("GET", KEY)]) == ["OK", "value"]
+
+
+def test_no_key_is_lost_if_the_target_restarts_when_only_the_source_has_its_claim():
+    cluster = Cluster(0, (0, 0, 0), appendonly=True)
+    source, target, third = cluster.nodes
+    cluster.ask(source, "SET", KEY, "value")
+    cluster.ask(target, "CLUSTER", "SETSLOT", 0, "IMPORTING", source.id)
+    cluster.ask(source, "CLUSTER", "SETSLOT", 0, "MIGRATING", target.id)
+    move_key(cluster, source, target)
+    cluster.ask(target, "CLUSTER", "BUMPEPOCH")
+    cluster.run(200)
+    delay_announcement = ("CONFIG", "SET", "cluster-announce-hostname", "target")
+    cluster.ask_all(target, [delay_announcement, ("CLUSTER", "SETSLOT", 0, "NODE", target.id)])
+    cluster.run_until(lambda: not source.view.migrating, "the claim arrives", every_ms=1)
+    assert third.view.slot_owner[0].id == source.id
+    target.kill()
+    target.start()
+    cluster.run(5000)
+    assert run_tool(cluster, "fix", "--yes")[0] == 0
+    assert cluster.ask(cluster.owner_of(0), "GET", KEY) == "value"

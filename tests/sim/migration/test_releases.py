@@ -1,9 +1,10 @@
-"""What the source of a key-by-key move saves when it gives a slot away."""
+"""What the source of a key-by-key move saves and sends when it gives a slot away."""
 
 from __future__ import annotations
 
 import pytest
 
+from shoal.cluster.bus.messages import MessageType
 from shoal.cluster.effects import PersistConfig
 from tests.sim.migration.move import KEY, Move
 
@@ -29,6 +30,18 @@ def test_only_a_source_with_an_aof_waits_for_its_disk_after_each_slot(appendonly
     for slot in range(20):
         give_away(move, slot)
     assert steps.count(PersistConfig(fsync=True)) == durable_saves
+
+
+def test_the_source_need_not_ask_for_each_slot():
+    move = Move()
+    give_away(move, 100)
+    move.run(500)
+    sent, received = move.source.view.messages_sent, move.source.view.messages_received
+    sent.clear()
+    received.clear()
+    for slot in range(40):
+        give_away(move, slot)
+    assert sent[MessageType.PING] + received[MessageType.UPDATE] < 10
 
 
 def test_a_source_that_forgets_a_release_in_a_power_failure_never_serves_the_slot_again():
