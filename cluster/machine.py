@@ -372,6 +372,10 @@ class ClusterMachine:
                 return context.finish()  # the tick that follows runs the other rules
             case SetSlotMigrating() | SetSlotImporting() | SetSlotNode() if context.myself.is_primary:
                 return self._set_slot(event)
+            case SlotChangedByPrimary(request):
+                open_slots.receive_from_primary(context, request)
+                self._emit_changes()
+                return context.finish()  # it changes no owner, so it triggers no other rule
             case _:
                 reply = _dispatch(context, event)
         self._after_event()
@@ -514,8 +518,6 @@ def _dispatch(context: MachineContext, event: Event) -> AnswerAdmin | None:
         case WritesPaused(offset):
             context.offset = offset
             manual_failover.on_writes_paused(context)
-        case SlotChangedByPrimary(request):
-            open_slots.receive_from_primary(context, request)
         case OpenSlotsCopied():
             open_slots.receive_full_sync(context, event)
         case SaveHandoff() | DropHandoff() | HandoffsCopied() | ClaimSlots():

@@ -52,6 +52,7 @@ from shoal.cluster.events import (
     SetSlotNode,
     SetSlotStable,
     SettingsChanged,
+    SlotChangedByPrimary,
     SnapshotTaken,
     Tick,
     WritesPaused,
@@ -255,9 +256,10 @@ class ClusterMode:
             return
         if isinstance(event, Tick):
             self._tick(event)
-        else:
+            return
+        if not isinstance(event, SlotChangedByPrimary):  # it needs no offset, and would cost two steps
             self.report_progress()
-            self._context.effects += self._step(event)
+        self._context.effects += self._step(event)
 
     def _tick(self, event: Tick) -> None:
         """Report the server's state, pass the tick to the machine, and run our own periodic work."""

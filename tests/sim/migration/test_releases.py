@@ -6,6 +6,7 @@ import pytest
 
 from shoal.cluster.bus.messages import MessageType
 from shoal.cluster.effects import PersistConfig
+from shoal.cluster.machine import ClusterMachine
 from tests.sim.migration.move import KEY, Move
 
 
@@ -62,3 +63,17 @@ def test_a_source_that_forgets_a_release_in_a_power_failure_never_serves_the_slo
 
     move.run_until(is_redirected, "the source learns of the claim")
     assert move.ask(move.target, "GET", KEY) == "newer"
+
+
+def test_a_replicated_setslot_runs_no_other_rule(monkeypatch):
+    move = Move(replicas=(1, 0, 0))
+    replica = move.shards[0][1]
+    after_event, runs = ClusterMachine._after_event, []
+    monkeypatch.setattr(
+        ClusterMachine, "_after_event", lambda self: runs.append(self.view) or after_event(self)
+    )
+    move.ask_all(
+        move.source, [("CLUSTER", "SETSLOT", slot, "MIGRATING", move.target.id) for slot in range(40)]
+    )
+    move.run_until(lambda: len(replica.view.migrating) == 40, "the replica has the marks", every_ms=1)
+    assert sum(view is replica.view for view in runs) < 10
