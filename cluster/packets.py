@@ -30,7 +30,14 @@ from shoal.cluster.machine_context import MachineContext
 from shoal.cluster.membership import failure_detection, gossip, links, pings, probes, snapshot_offsets
 from shoal.cluster.replacement import invitations, newcomer, vacancies
 from shoal.cluster.sentinel import requested_failover
-from shoal.cluster.slot_owners import drained_shards, epochs, old_files, own_role, ownership
+from shoal.cluster.slot_owners import (
+    drained_shards,
+    epochs,
+    old_files,
+    own_role,
+    ownership,
+    unannounced_claims,
+)
 from shoal.cluster.state import (
     desired_state,
     drain_records,
@@ -151,6 +158,8 @@ def _on_module(context: MachineContext, sender: Node, message: Module, link: Lin
             open_elections.receive_record(context, sender, message.payload)
         case health.MODULE_ID if message.kind == MessageKind.CLAIMS:
             ownership.receive_claims(context, sender, message.payload)
+        case health.MODULE_ID if message.kind == MessageKind.UNANNOUNCED_CLAIM:
+            unannounced_claims.receive(context, message.payload)
         case health.MODULE_ID:
             _on_health_message(context, sender, message, link)
         case layout_status.MODULE_ID:
@@ -218,6 +227,7 @@ def _on_ping(
     cluster_state.record_ping(sender, message, link)
     ownership.receive_role(context, sender, header, message.extensions.shard_id)
     ownership.receive_claim(context, sender, header, link)
+    unannounced_claims.receive_ping(context, sender, header, link)
     open_elections.receive_ping(context, sender, header, link)
     absent_owners.receive_ping(context, sender, link)
     epochs.resolve_collision(context, sender, header.config_epoch)

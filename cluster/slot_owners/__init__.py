@@ -1,6 +1,6 @@
 """Which node owns a slot. Start with ownership.py, then epochs.py and own_role.py.
 
-- Moving a slot key by key: setslot, releases, open_slots.
+- Moving a slot key by key: setslot, releases, open_slots, unannounced_claims.
 - Atomic slot migration: handoffs, outdated_handoffs.
 - A primary that has forgotten its slots: old_files.
 - A node that was away while its shard was drained: drained_shards.

@@ -86,10 +86,15 @@ def inherit_slots(context: SlotContext, sender: Node) -> None:
         promotion.predecessor = None
     epoch = me.config_epoch if sender is promotion.predecessor else promotion.epoch
     if sender.owns_slots and sender.config_epoch < epoch and sender.is_in_shard_of(me):
-        context.view.assign(sender.slot_bits, me)
-        open_slots.drop_stale_marks(context)
-        context.changed(announce=True)
-        context.persist(fsync=True)
+        inherit(context, sender.slot_bits)
+
+
+def inherit(context: Context, slots: int) -> None:
+    """Take and announce slots of a primary that we have replaced."""
+    context.view.assign(slots, context.myself)
+    open_slots.drop_stale_marks(context)
+    context.changed(announce=True)
+    context.persist(fsync=True)
 
 
 def _record_dropped_claims(

@@ -29,7 +29,7 @@ def send_claim(context: Context, source: Node) -> None:
     claim. It is only a shortcut. If it is lost or late, the source still asks.
     """
     if context.myself.replicas:
-        return  # they lack the claim too, and a successor would not take over a slot that the source has left
+        return  # they lack the claim too, and should get it no later than the source needs it
     if context.now_ms >= pings.announcement_due_ms(context):
         return  # this step announces the claim to all nodes
     if source in context.view.importing.values():

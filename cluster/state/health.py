@@ -56,6 +56,8 @@ class MessageKind(IntEnum):
     """The payload has a candidate, its primary and its request's epoch (see failover/open_elections.py)."""
     CLAIMS = 6
     """Each line has a primary, its config epoch and its slots (see voters/absent_owners.py)."""
+    UNANNOUNCED_CLAIM = 7
+    """One such line, of the receiver's own failed primary (see slot_owners/unannounced_claims.py)."""
 
 
 class HealthReport(NamedTuple):
