@@ -5,8 +5,9 @@ before its next announcement, so its replicas still have the slot as importing.
 Why it matters: the source has released the slot to a dead node, and the successor does not claim it. So the
 source reports the cluster as down, although the successor has the keys.
 The rule: a node answers a ping from the shard of a failed primary with that primary's claim, if the ping
-lacks some of its slots. The receiver accepts the claim only if it is importing all the slots that it lacks.
-That shows that it has followed those moves. A replica assigns them to its primary, and a successor to itself.
+lacks some of its slots. The receiver accepts the claim only if it is importing all the slots that it lacks,
+and their sources have released them. That shows that it has followed those moves, and that the claim is not
+from an earlier stay of a slot in its shard. A replica assigns them to its primary, and a successor to itself.
 Why it ends: the shard's next ping has the slots, or the failed primary returns or is forgotten.
 """
 
@@ -15,12 +16,13 @@ from __future__ import annotations
 from shoal.cluster.bus.messages import Header, Module
 from shoal.cluster.slot_owners import epochs, ownership
 from shoal.cluster.slot_owners.context import SlotContext
-from shoal.cluster.slot_sets import bitmap_to_bits, without
+from shoal.cluster.slot_sets import bitmap_to_bits, slots_of, without
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.handoff_state import format_ranges, parse_ranges
 from shoal.cluster.state.health import MODULE_ID, MessageKind
 from shoal.cluster.state.markers import parse_number
 from shoal.cluster.state.node import Link, Node
+from shoal.cluster.state.view import ClusterView
 
 
 def receive_ping(context: Context, sender: Node, header: Header, link: Link) -> None:
@@ -47,7 +49,7 @@ def receive(context: SlotContext, payload: bytes) -> None:
     me = context.myself
     owner = view.nodes.get(owner_id)
     imported = without(claimed, me.shard_primary.slot_bits)
-    if owner is None or not imported or without(imported, view.importing_bits):
+    if owner is None or not imported or not all(_is_released(view, slot) for slot in slots_of(imported)):
         return
     if config_epoch < owner.config_epoch:
         return  # the owner may have given those slots away since
@@ -60,3 +62,14 @@ def receive(context: SlotContext, payload: bytes) -> None:
         epochs.resolve_collision(context, owner, config_epoch)
         if config_epoch < me.config_epoch:
             ownership.inherit(context, imported)
+
+
+def _is_released(view: ClusterView, slot: int) -> bool:
+    """Whether we are importing the slot, and its source no longer claims it."""
+    source = view.importing.get(slot)
+    if source is None:
+        return False
+    owner = view.slot_owner[slot]
+    if owner is source:
+        return bool(view.unclaimed_bits >> slot & 1)
+    return owner is None or owner.is_in_shard_of(source)  # the source's successor has not taken the slot

@@ -6,6 +6,7 @@ It sees only that the source has stopped claiming the slot, and that the source'
 import pytest
 
 from tests.sim.durable.durable_shard import EVERYSEC, KEY, SLOT, shut_down
+from tests.sim.migration.key_by_key import move_empty_slot_by_key
 from tests.sim.nodes.cluster import Cluster, tag_of
 
 
@@ -67,15 +68,6 @@ def test_an_update_does_not_spread_the_dropped_claim():
     sibling.start()
     cluster.run(1000)
     assert_owner_keeps_the_slot(cluster)
-
-
-def move_empty_slot_by_key(cluster, slot, source, target):
-    """Send the commands of redis-cli's reshard. A target that has the greatest epoch keeps it."""
-    cluster.ask(target, "CLUSTER", "SETSLOT", slot, "IMPORTING", source.id)
-    cluster.ask(source, "CLUSTER", "SETSLOT", slot, "MIGRATING", target.id)
-    for node in (target, source):
-        cluster.ask(node, "CLUSTER", "SETSLOT", slot, "NODE", target.id)
-    cluster.run(500)
 
 
 @pytest.mark.parametrize("outranks_owner", [True, False], ids=["a greater epoch", "a lesser epoch"])

@@ -3,6 +3,7 @@
 import pytest
 
 from tests.sim.durable.durable_shard import shut_down
+from tests.sim.migration.key_by_key import move_empty_slot_by_key
 from tests.sim.nodes.cluster import Cluster, tag_of
 
 KEY = f"{tag_of(0)}key"
@@ -75,3 +76,26 @@ def test_a_successor_that_has_missed_the_move_does_not_serve_the_slot_without_it
     finish_unannounced(cluster, source, target)
     cluster.run(15_000)
     assert str(*cluster.ask_all(replica, [("GET", KEY)])).startswith(("MOVED", "CLUSTERDOWN"))
+
+
+@pytest.mark.parametrize("is_replaced_first", [False, True], ids=["a replica", "a successor"])
+def test_a_claim_from_before_the_slot_left_does_not_end_its_move_back(is_replaced_first):
+    """A node that was stopped still has the slot with the target. The source cannot correct it."""
+    cluster = Cluster(0, (1, 0, 0, 0, 0), appendonly=True, cluster_require_full_coverage=False)
+    target, replica, source, *_, absentee = cluster.nodes
+    shut_down(cluster, absentee)
+    move_empty_slot_by_key(cluster, 0, target, source)
+    cluster.ask(source, "SET", KEY, "value")
+    cluster.ask(target, "CLUSTER", "SETSLOT", 0, "IMPORTING", source.id)
+    cluster.ask(source, "CLUSTER", "SETSLOT", 0, "MIGRATING", target.id)
+    cluster.ask(replica, "CONFIG", "SET", "cluster-replica-no-failover", "no" if is_replaced_first else "yes")
+    shut_down(cluster, target)
+    cluster.run(3000)
+    shut_down(cluster, source)
+    absentee.start()
+    cluster.run(5000)
+    cluster.ask(replica, "CONFIG", "SET", "cluster-replica-no-failover", "no")
+    cluster.run_until(lambda: replica.view.myself.is_primary, "the replica takes over")
+    source.start()
+    cluster.run(3000)
+    assert cluster.ask_all(source, [("GET", KEY)]) == ["value"]
