@@ -114,7 +114,7 @@ def _record_dropped_claims(
         owner.claimed_ms = context.now_ms
     has_dropped = owner.slot_bits & ~claimed & ~context.view.unclaimed_bits
     if has_dropped and config_epoch >= owner.config_epoch and not may_be_stale(context, owner, link):
-        _mark_unclaimed(context, owner, claimed)
+        mark_unclaimed(context, owner, claimed)
 
 
 def may_be_stale(context: Context, owner: Node, link: Link) -> bool:
@@ -135,7 +135,7 @@ def may_be_stale(context: Context, owner: Node, link: Link) -> bool:
     return True
 
 
-def _mark_unclaimed(context: Context, owner: Node, claimed: int) -> None:
+def mark_unclaimed(context: Context, owner: Node, claimed: int) -> None:
     """Mark the slots of `owner` that are missing from its claim."""
     dropped = owner.slot_bits & ~claimed & ~context.view.unclaimed_bits
     if dropped:
@@ -366,7 +366,7 @@ def _accept_indirect_claim(context: SlotContext, node: Node, config_epoch: int, 
         epochs.observe(context, config_epoch)
         context.changed()
         context.persist(fsync=True)
-        _mark_unclaimed(context, node, claimed)
+        mark_unclaimed(context, node, claimed)
     elif node.is_primary:
         claimed = without(claimed & context.view.unclaimed_bits, node.slot_bits)
     else:

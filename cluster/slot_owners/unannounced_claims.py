@@ -54,6 +54,8 @@ def receive(context: SlotContext, payload: bytes) -> None:
     if config_epoch < owner.config_epoch:
         return  # the owner may have given those slots away since
     if owner is me.primary:
+        if config_epoch > owner.config_epoch:
+            ownership.mark_unclaimed(context, owner, claimed)  # the new epoch must not count for those slots
         owner.config_epoch = config_epoch
         epochs.observe(context, config_epoch)
         ownership.reassign_slots(context, owner, imported)

@@ -5,6 +5,7 @@ import pytest
 from tests.sim.durable.durable_shard import shut_down
 from tests.sim.migration.key_by_key import move_empty_slot_by_key
 from tests.sim.nodes.cluster import Cluster, tag_of
+from tests.sim.nodes.node import BUS_PORT
 
 KEY = f"{tag_of(0)}key"
 
@@ -99,3 +100,16 @@ def test_a_claim_from_before_the_slot_left_does_not_end_its_move_back(is_replace
     source.start()
     cluster.run(3000)
     assert cluster.ask_all(source, [("GET", KEY)]) == ["value"]
+
+
+def test_the_new_epoch_does_not_count_for_a_slot_that_the_target_has_given_away():
+    """The replica has heard of neither change of owner."""
+    cluster, source, target, replica = start_shards(5, cluster_require_full_coverage=False)
+    owner = cluster.nodes[-1]
+    slot, _ = target.view.myself.slot_ranges()[0]
+    move_key(cluster, source, target)
+    cluster.network.cut([replica.host], [target.host, owner.host], BUS_PORT)
+    move_empty_slot_by_key(cluster, slot, target, owner)
+    finish_unannounced(cluster, source, target)
+    cluster.run_until(lambda: replica.view.myself.is_primary, "the replica takes over")
+    assert replica.view.slot_owner[slot].id == owner.id
