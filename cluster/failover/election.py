@@ -15,7 +15,7 @@ from shoal.cluster.failover.context import FailoverContext
 from shoal.cluster.health import clean_stops, copy_status, data_age, replica_progress
 from shoal.cluster.health.copy_status import Takeover
 from shoal.cluster.membership import pings
-from shoal.cluster.slot_owners import epochs, old_files, open_slots, own_role
+from shoal.cluster.slot_owners import dropped_slots, epochs, old_files, open_slots, own_role
 from shoal.cluster.slot_owners.context import Promotion
 from shoal.cluster.state.context import Context, Election
 from shoal.cluster.state.history import Kind
@@ -81,8 +81,9 @@ def advance(context: FailoverContext) -> None:
 
 def _needs_failover(context: Context, primary: Node, is_manual: bool) -> bool:
     """Whether our primary has slots or a handoff, and has failed or is to be replaced by request."""
-    has_data = bool(primary.slot_count or context.view.handoffs)
-    return has_data and (primary.fail or is_manual)
+    if not (primary.fail or is_manual):
+        return False
+    return bool(context.view.handoffs) or dropped_slots.has_any_to_take(context, primary)
 
 
 def can_start(context: Context) -> bool:
@@ -428,6 +429,7 @@ def replace_primary(
         if node.shard_primary.owns_slots and node.shard_primary is not primary
     )
     context.promotion = Promotion(context.myself.config_epoch, primary, outsiders)
+    dropped_slots.leave_out(context, primary)
     slots = primary.slot_bits
     replica_progress.note_predecessor(context, primary)
     has_all_writes = has_final_offset or _has_final_offset(context, primary)

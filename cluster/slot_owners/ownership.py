@@ -13,7 +13,7 @@ from shoal.cluster.bus.messages import Header, Update
 from shoal.cluster.effects import Level
 from shoal.cluster.health import cluster_state, data_age
 from shoal.cluster.membership import failure_detection, gossip, pings
-from shoal.cluster.slot_owners import drained_shards, epochs, handoffs, open_slots, own_role
+from shoal.cluster.slot_owners import drained_shards, dropped_slots, epochs, handoffs, open_slots, own_role
 from shoal.cluster.slot_owners.context import SlotContext
 from shoal.cluster.slot_sets import ALL_SLOTS, bitmap_to_bits, bits_to_bitmap, slots_of, without
 from shoal.cluster.state.context import Context
@@ -201,6 +201,7 @@ def reassign_slots(context: SlotContext, claimant: Node, won: int) -> None:
     if _may_save_release_later(context, claimant, won):
         needs_fsync = False
     were_migrating = not lost & ~context.view.migrating_bits
+    context.view.unassign(dropped_slots.left_behind(context, claimant, won))
     context.view.assign(won, claimant)
     open_slots.update_marks(context, claimant, won)
     # Other servers name one new owner in reply to each packet. We must know all before we serve.

@@ -144,3 +144,57 @@ def test_a_primary_tells_its_replica_of_the_new_owner_although_its_own_epoch_is_
     cluster.run(5000)
     assert cluster.ask_all(owner, [("GET", tag_of(1))]) == ["new"]
     assert known_owner.id == owner.id, "the primary has told it, not a voter"
+
+
+def move_twice_unnoticed(source_slots):
+    """Move slot 0 on to a third shard. The source, its replicas and four voters do not hear of that one."""
+    directives = {"cluster_require_full_coverage": False, "cluster_allow_replica_migration": False}
+    slot_counts = (source_slots, 16379 - source_slots, 1, 1, 1, 1, 1)
+    cluster = Cluster(1, (2, *[0] * 6), slot_counts, **EVERYSEC, **directives, cluster_node_timeout=3000)
+    source, *replicas = cluster.shards[0]
+    second, owner, *voters = cluster.nodes[3:]
+    shut_down(cluster, *replicas)
+    move_empty_slot_by_key(cluster, 0, source, second)
+    shut_down(cluster, source, *voters)
+    move_empty_slot_by_key(cluster, 0, second, owner)
+    cluster.ask(owner, "SET", tag_of(0), "new")
+    shut_down(cluster, owner)
+    for node in (source, *voters):
+        node.start()
+    cluster.run(1000)
+    shut_down(cluster, second)
+    for replica in replicas:
+        replica.start()
+    cluster.run(5000)
+    return cluster
+
+
+def assert_third_shard_keeps_the_slot(cluster):
+    for node in cluster.nodes:
+        if not node.is_alive:
+            node.start()
+    cluster.run_until(cluster.is_settled, "the nodes agree")
+    assert cluster.ask_all(cluster.nodes[4], [("GET", tag_of(0))]) == ["new"]
+
+
+@pytest.mark.parametrize("is_manual", [True, False], ids=["CLUSTER FAILOVER", "a stop"])
+def test_a_successor_leaves_a_dropped_slot_alone_if_no_running_node_knows_its_owner(is_manual):
+    cluster = move_twice_unnoticed(source_slots=2)
+    source, *replicas = cluster.shards[0]
+    if is_manual:
+        cluster.ask(replicas[0], "CLUSTER", "FAILOVER")
+    else:
+        shut_down(cluster, source)
+    cluster.run(10_000)
+    assert len({replica.view.myself.shard_primary.id for replica in replicas} - {source.id}) == 1
+    assert all(node.view.state_ok and not node.view.nodes[source.id].owns_slots for node in cluster.alive)
+    assert_third_shard_keeps_the_slot(cluster)
+
+
+def test_no_replica_replaces_a_primary_that_has_dropped_all_its_slots():
+    cluster = move_twice_unnoticed(source_slots=1)
+    source, *replicas = cluster.shards[0]
+    shut_down(cluster, source)
+    cluster.run(10_000)
+    assert all(replica.view.myself.is_replica for replica in replicas)
+    assert_third_shard_keeps_the_slot(cluster)
