@@ -141,6 +141,7 @@ def mark_unclaimed(context: Context, owner: Node, claimed: int) -> None:
     if dropped:
         context.view.unclaimed_bits |= dropped
         owner.dropped_claim_ms = context.now_ms
+        context.persist(fsync=True)  # nodes.conf may already have an epoch that the owner has taken since
 
 
 def _resolve_claim(context: SlotContext, claimant: Node, config_epoch: int, claimed: int) -> None:

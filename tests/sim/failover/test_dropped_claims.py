@@ -58,6 +58,24 @@ def test_a_restart_does_not_revive_the_dropped_claim():
     assert_owner_keeps_the_slot(cluster)
 
 
+@pytest.mark.parametrize("seed", range(6))
+def test_a_crash_does_not_revive_the_dropped_claim(seed):
+    """If the source's new epoch comes on another link than its last claim, the drop is noted later."""
+    cluster = Cluster(seed, **EVERYSEC, cluster_require_full_coverage=False, cluster_node_timeout=15_000)
+    source, owner, observer = cluster.nodes
+    cluster.network.cut([owner.host], [observer.host])
+    move_empty_slot_by_key(cluster, SLOT, source, owner)
+    cluster.ask(owner, "SET", KEY, "new")
+    cluster.network.cut([owner.host], [source.host])
+    cluster.ask(source, "CLUSTER", "BUMPEPOCH")
+    cluster.run(1000)
+    observer.kill(loses_power=True)
+    shut_down(cluster, source, owner)
+    cluster.network.heal()
+    observer.start()
+    assert_owner_keeps_the_slot(cluster)
+
+
 def test_an_update_does_not_spread_the_dropped_claim():
     """The sibling has missed only the source's import, and the other replica tells it of that."""
     cluster = start_cluster()
