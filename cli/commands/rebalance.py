@@ -44,7 +44,7 @@ async def run_rebalance(
     options: MigrateOptions,
     *,
     weights: Sequence[tuple[str, Fraction]],
-    use_empty: bool,
+    use_empty_primaries: bool,
     threshold: float,
     by: str,
     simulate: bool,
@@ -55,16 +55,16 @@ async def run_rebalance(
         open_slots = await require_movable(cluster, printer)
         view = cluster.view
         named = sorted(f"{view.find_member(text).entry.id}={weight}" for text, weight in weights)
-        request = f"rebalance {by} {threshold} {use_empty} {' '.join(named)}"
+        request = f"rebalance {by} {threshold} {use_empty_primaries} {' '.join(named)}"
         journal = Journal("slots", known_ids(view.nodes[0]), request)
         moves = journal.read(partial(remaining_moves, view))
         if moves is None:
-            shares = _weights(view, weights, use_empty, printer)
+            shares = _weights(view, weights, use_empty_primaries, printer)
             moves = await _plan(cluster, open_slots, shares, by, threshold)
             if moves:
                 total = float(sum(shares.values()))
                 printer.step(f"Rebalancing across {count(len(shares), 'node')}. Total weight = {total:.2f}")
-            elif use_empty:
+            elif use_empty_primaries:
                 _explain_no_empty_primary(view, printer)
         else:
             printer.warning(RESUMING)
@@ -155,12 +155,14 @@ def _slots_after(
 
 
 def _weights(
-    view: Topology, given: Sequence[tuple[str, Fraction]], use_empty: bool, printer: Printer
+    view: Topology, given: Sequence[tuple[str, Fraction]], use_empty_primaries: bool, printer: Printer
 ) -> dict[str, Fraction]:
-    """Return each participating primary's weight, 1 by default. Empty primaries need `use_empty`."""
+    """Return the weight of each primary that takes part, 1 by default. Empty ones do so only on request."""
     named = {view.find_primary(text).id: weight for text, weight in given}
     shares = {
-        node.id: named.get(node.id, Fraction(1)) for node in view.primaries if node.entry.ranges or use_empty
+        node.id: named.get(node.id, Fraction(1))
+        for node in view.primaries
+        if node.entry.ranges or use_empty_primaries
     }
     for node in view.primaries:
         if node.id not in shares:

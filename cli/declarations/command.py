@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import argparse
+import inspect
 from argparse import ArgumentParser, Namespace
 from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import TYPE_CHECKING, TypeAlias
 
 from shoal.cli.console.output import Printer
@@ -29,6 +31,19 @@ def add_command(commands: Subparsers, name: str, summary: str, examples: str) ->
         epilog=f"examples:\n{examples}",
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
+
+
+def bind_options(
+    run: Callable[..., Awaitable[int]], options: Namespace, /, *arguments: object, **derived: object
+) -> Work:
+    """Bind all arguments of a command's function.
+
+    Each keyword-only parameter gets the option with the same `dest`, unless `derived` has a value for it.
+    """
+    parameters = inspect.signature(run).parameters.values()
+    names = [each.name for each in parameters if each.kind is each.KEYWORD_ONLY]
+    given = {name: getattr(options, name) for name in names if name not in derived}
+    return partial(run, *arguments, **given, **derived)
 
 
 class Declaration:
@@ -61,7 +76,7 @@ class Command(Declaration):
         """Complete the options that decide which cluster is meant."""
 
     def bind(self, options: Namespace, credentials: Credentials, printer: Printer) -> Work:
-        """Return the command's async function with all its arguments bound."""
+        """Return the command's async function with all its arguments bound (see `bind_options`)."""
         raise NotImplementedError
 
     def add_to(self, commands: Subparsers) -> ArgumentParser:

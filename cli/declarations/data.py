@@ -4,14 +4,13 @@ from __future__ import annotations
 
 import os
 from argparse import ArgumentParser, Namespace
-from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from shoal.cli.console.argument_values import natural, one_server, path_name, positive
 from shoal.cli.console.output import Printer
 from shoal.cli.console.terminal import ask_password
-from shoal.cli.declarations.command import Command, Work
+from shoal.cli.declarations.command import Command, Work, bind_options
 from shoal.cli.declarations.shared_options import add_option, add_seed, add_transfer_options, migrate_options
 from shoal.cli.errors import CliError
 
@@ -26,6 +25,7 @@ def _add_force(parser: ArgumentParser) -> None:
 def _add_match(parser: ArgumentParser) -> None:
     parser.add_argument(
         "--match",
+        dest="pattern",
         type=os.fsencode,
         metavar="PATTERN",
         help="only the keys that match this pattern, as in SCAN",
@@ -101,8 +101,9 @@ class Import(Command):
 
         url = getattr(options, "from")
         (source,) = url.addresses
-        return partial(
+        return bind_options(
             run_import,
+            options,
             options.seed,
             credentials,
             printer,
@@ -111,9 +112,6 @@ class Import(Command):
             source_credentials=_other_login(options, "from", credentials),
             source_database=url.database,
             target_database=options.database,
-            pattern=options.match,
-            copy=options.copy,
-            force=options.force,
         )
 
 
@@ -147,7 +145,7 @@ class Compare(Command):
 
         a = Side(options.seed, credentials, options.database)
         b = Side(options.b.addresses[0], _other_login(options, "b", credentials), options.b.database)
-        return partial(run_compare, a, b, printer, pattern=options.match, timeout_ms=options.timeout)
+        return bind_options(run_compare, options, a, b, printer, timeout_ms=options.timeout)
 
 
 class Backup(Command):
@@ -171,13 +169,13 @@ class Backup(Command):
     def bind(self, options: Namespace, credentials: Credentials, printer: Printer) -> Work:
         from shoal.cli.commands.backup import run_backup
 
-        return partial(
+        return bind_options(
             run_backup,
+            options,
             options.seed,
             credentials,
             printer,
             directory=Path(options.directory),
-            replace=options.replace,
             pauses=not options.no_pause,
         )
 
@@ -213,8 +211,9 @@ class Restore(Command):
     def bind(self, options: Namespace, credentials: Credentials, printer: Printer) -> Work:
         from shoal.cli.commands.restore import run_restore
 
-        return partial(
+        return bind_options(
             run_restore,
+            options,
             options.seed,
             credentials,
             printer,
@@ -222,9 +221,6 @@ class Restore(Command):
             source_database=options.from_database,
             target_database=options.database,
             source=Path(options.directory),
-            dry_run=options.dry_run,
-            yes=options.yes,
-            force=options.force,
         )
 
 
@@ -239,7 +235,7 @@ class CheckRdb(Command):
     def bind(self, options: Namespace, credentials: Credentials, printer: Printer) -> Work:
         from shoal.cli.commands.check_rdb import run_check_rdb
 
-        return partial(run_check_rdb, Path(options.file), printer)
+        return bind_options(run_check_rdb, options, Path(options.file), printer)
 
 
 class CheckAof(Command):
@@ -260,4 +256,4 @@ class CheckAof(Command):
     def bind(self, options: Namespace, credentials: Credentials, printer: Printer) -> Work:
         from shoal.cli.commands.check_aof import run_check_aof
 
-        return partial(run_check_aof, Path(options.file), printer, fix=options.fix, yes=options.yes)
+        return bind_options(run_check_aof, options, Path(options.file), printer)

@@ -4,11 +4,10 @@ from __future__ import annotations
 
 import argparse
 from argparse import ArgumentParser, Namespace
-from functools import partial
 from typing import TYPE_CHECKING
 
 from shoal.cli.console.output import Printer
-from shoal.cli.declarations.command import Command, Work
+from shoal.cli.declarations.command import Command, Work, bind_options
 from shoal.cli.declarations.shared_options import add_option, add_seed
 from shoal.cli.errors import CliError
 
@@ -50,14 +49,7 @@ class Check(Command):
     def bind(self, options: Namespace, credentials: Credentials, printer: Printer) -> Work:
         from shoal.cli.commands.check import run_check
 
-        return partial(
-            run_check,
-            options.seed,
-            credentials,
-            printer,
-            search_multiple_owners=options.search_multiple_owners,
-            strict=options.strict,
-        )
+        return bind_options(run_check, options, options.seed, credentials, printer)
 
 
 class Info(Command):
@@ -71,7 +63,7 @@ class Info(Command):
     def bind(self, options: Namespace, credentials: Credentials, printer: Printer) -> Work:
         from shoal.cli.commands.info import run_info
 
-        return partial(run_info, options.seed, credentials, printer)
+        return bind_options(run_info, options, options.seed, credentials, printer)
 
 
 class Call(Command):
@@ -101,13 +93,6 @@ class Call(Command):
             setattr(options, _CALL_FLAGS[argv.pop()], True)
         if not argv:
             raise CliError("no command to send; write it after the address: shoal call HOST:PORT DBSIZE")
-        return partial(
-            run_call,
-            options.seed,
-            credentials,
-            printer,
-            argv,
-            database=options.database or 0,
-            only_primaries=options.only_primaries,
-            only_replicas=options.only_replicas,
+        return bind_options(
+            run_call, options, options.seed, credentials, printer, argv, database=options.database or 0
         )

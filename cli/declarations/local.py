@@ -5,14 +5,13 @@ from __future__ import annotations
 import os
 from argparse import ArgumentParser, Namespace
 from dataclasses import fields
-from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from shoal.cli.console.argument_values import NodeAction, natural, path_name, port, port_or_zero, positive
 from shoal.cli.console.output import Printer, escape
 from shoal.cli.console.terminal import print_stderr
-from shoal.cli.declarations.command import Command, Work
+from shoal.cli.declarations.command import Command, Work, bind_options
 from shoal.cli.declarations.shared_options import (
     add_emulate_option,
     add_move_options,
@@ -134,15 +133,15 @@ class Up(Command):
     def bind(self, options: Namespace, credentials: Credentials, printer: Printer) -> Work:
         from shoal.cli.commands.up import run_up
 
-        return partial(
+        return bind_options(
             run_up,
+            options,
             options.request,
             options.dir,
             options.port,
             credentials,
             printer,
             detach=options.detach or options.ensure,
-            ensure=options.ensure,
         )
 
 
@@ -209,7 +208,7 @@ class Down(Command):
     def bind(self, options: Namespace, credentials: Credentials, printer: Printer) -> Work:
         from shoal.cli.commands.down import run_down
 
-        return partial(run_down, options.meant, printer, port=options.port, delete=options.delete)
+        return bind_options(run_down, options, options.meant, printer)
 
 
 class Ls(Command):
@@ -223,7 +222,7 @@ class Ls(Command):
     def bind(self, options: Namespace, credentials: Credentials, printer: Printer) -> Work:
         from shoal.cli.commands.ls import run_ls
 
-        return partial(run_ls, printer)
+        return bind_options(run_ls, options, printer)
 
 
 class Status(Command):
@@ -241,7 +240,7 @@ class Status(Command):
     def bind(self, options: Namespace, credentials: Credentials, printer: Printer) -> Work:
         from shoal.cli.commands.status import run_status
 
-        return partial(run_status, options.dir, credentials, printer)
+        return bind_options(run_status, options, options.dir, credentials, printer)
 
 
 class Scale(Command):
@@ -272,16 +271,7 @@ class Scale(Command):
     def bind(self, options: Namespace, credentials: Credentials, printer: Printer) -> Work:
         from shoal.cli.commands.scale import run_scale
 
-        return partial(
-            run_scale,
-            options.dir,
-            credentials,
-            printer,
-            migrate_options(options),
-            primaries=options.primaries,
-            replicas=options.replicas,
-            yes=options.yes,
-        )
+        return bind_options(run_scale, options, options.dir, credentials, printer, migrate_options(options))
 
 
 class Logs(Command):
@@ -311,7 +301,7 @@ class Logs(Command):
         from shoal.cli.commands.logs import run_logs
 
         node = None if options.all else options.port
-        return partial(run_logs, options.dir, printer, port=node, count=options.lines, follow=options.follow)
+        return bind_options(run_logs, options, options.dir, printer, port=node, count=options.lines)
 
 
 class OnNode(Command):
@@ -341,9 +331,7 @@ class OnNode(Command):
     def bind(self, options: Namespace, credentials: Credentials, printer: Printer) -> Work:
         from shoal.cli.commands.local_node import run_on_node
 
-        return partial(
-            run_on_node, self.name, options.dir, options.node, credentials, printer, database=options.database
-        )
+        return bind_options(run_on_node, options, self.name, options.dir, options.node, credentials, printer)
 
 
 NODE_COMMANDS = (

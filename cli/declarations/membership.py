@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import argparse
 from argparse import ArgumentParser, Namespace
-from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -18,7 +17,7 @@ from shoal.cli.console.argument_values import (
     seconds,
 )
 from shoal.cli.console.output import Printer
-from shoal.cli.declarations.command import Command, Work
+from shoal.cli.declarations.command import Command, Work, bind_options
 from shoal.cli.declarations.shared_options import add_move_options, add_option, add_seed, migrate_options
 from shoal.cli.errors import CliError
 from shoal.cli.network.addresses import parse_seeds
@@ -56,16 +55,7 @@ class Create(Command):
 
         if options.single_shard and options.replicas:
             raise CliError("--single-shard makes every other node with data a replica; leave out --replicas")
-        return partial(
-            run_create,
-            options.addresses,
-            credentials,
-            printer,
-            replicas=options.replicas,
-            yes=options.yes,
-            if_needed=options.if_needed,
-            single_shard=options.single_shard,
-        )
+        return bind_options(run_create, options, options.addresses, credentials, printer)
 
 
 class AddNode(Command):
@@ -115,16 +105,8 @@ class AddNode(Command):
         if options.start:
             refuse_inside_run("add-node --start")
             start_in = Path(options.local_dir or folder_of_node(options.seed.port)).absolute()
-        return partial(
-            run_add_node,
-            options.new,
-            options.seed,
-            credentials,
-            printer,
-            replica=options.replica,
-            primary_id=options.primary_id,
-            start_in=start_in,
-            own_settings=options.own_settings,
+        return bind_options(
+            run_add_node, options, options.new, options.seed, credentials, printer, start_in=start_in
         )
 
 
@@ -146,16 +128,14 @@ class DelNode(Command):
     def bind(self, options: Namespace, credentials: Credentials, printer: Printer) -> Work:
         from shoal.cli.commands.del_node import run_del_node
 
-        return partial(
+        return bind_options(
             run_del_node,
+            options,
             options.seed,
             credentials,
             printer,
             migrate_options(options),
             node_id=options.node,
-            dry_run=options.dry_run,
-            yes=options.yes,
-            force=options.force,
         )
 
 
@@ -210,15 +190,8 @@ class Failover(Command):
             mode = Mode.FORCE
         elif options.takeover:
             mode = Mode.TAKEOVER
-        return partial(
-            run_failover,
-            options.seed,
-            credentials,
-            printer,
-            node=options.node,
-            mode=mode,
-            timeout=options.seconds,
-            dry_run=options.dry_run,
+        return bind_options(
+            run_failover, options, options.seed, credentials, printer, mode=mode, timeout=options.seconds
         )
 
 
@@ -234,4 +207,4 @@ class SetTimeout(Command):
     def bind(self, options: Namespace, credentials: Credentials, printer: Printer) -> Work:
         from shoal.cli.commands.set_timeout import run_set_timeout
 
-        return partial(run_set_timeout, options.seed, credentials, printer, milliseconds=options.milliseconds)
+        return bind_options(run_set_timeout, options, options.seed, credentials, printer)

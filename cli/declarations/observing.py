@@ -4,12 +4,11 @@ from __future__ import annotations
 
 from argparse import ArgumentParser, Namespace
 from contextlib import suppress
-from functools import partial
 from typing import TYPE_CHECKING
 
 from shoal.cli.console.argument_values import apply_url, natural, port_or_zero
 from shoal.cli.console.output import Printer
-from shoal.cli.declarations.command import Command, Work
+from shoal.cli.declarations.command import Command, Work, bind_options
 from shoal.cli.declarations.shared_options import add_seed
 from shoal.cli.network.addresses import Address, obvious_address, parse_seeds
 
@@ -29,6 +28,7 @@ class Dashboard(Command):
         )
         parser.add_argument(
             "--allow-host",
+            dest="names",
             action="append",
             default=[],
             metavar="NAME",
@@ -43,15 +43,7 @@ class Dashboard(Command):
         from shoal.cli.commands.dashboard import run_dashboard
 
         listen = Address(options.host, options.port)
-        return partial(
-            run_dashboard,
-            options.seed,
-            credentials,
-            printer,
-            listen=listen,
-            names=options.allow_host,
-            title=options.title,
-        )
+        return bind_options(run_dashboard, options, options.seed, credentials, printer, listen=listen)
 
 
 class Top(Command):
@@ -65,7 +57,7 @@ class Top(Command):
     def bind(self, options: Namespace, credentials: Credentials, printer: Printer) -> Work:
         from shoal.cli.commands.top import run_top
 
-        return partial(run_top, options.seed, credentials, printer)
+        return bind_options(run_top, options, options.seed, credentials, printer)
 
 
 class Events(Command):
@@ -85,9 +77,7 @@ class Events(Command):
     def bind(self, options: Namespace, credentials: Credentials, printer: Printer) -> Work:
         from shoal.cli.commands.events import run_events
 
-        return partial(
-            run_events, options.seed, credentials, printer, last=options.last, follow=options.follow
-        )
+        return bind_options(run_events, options, options.seed, credentials, printer)
 
 
 def _address_in(subject: str) -> Address | None:
@@ -156,13 +146,12 @@ class Why(Command):
             and _address_in(options.subject) in options.seeds
         ):
             options.subject = None  # it names the plain port, which is no node
-        return partial(
+        return bind_options(
             run_why,
+            options,
             options.seed,
             credentials,
             printer,
             text=options.subject,
-            kind=options.kind,
             database=options.database or 0,
-            plain_port=options.plain_port,
         )

@@ -21,7 +21,8 @@ def add_option(parser: argparse.ArgumentParser, *names: str, **settings: object)
     spellings = [f"--{prefix}{name}" for prefix in ("", "cluster-") for name in names]
     if "yes" in names:
         spellings.insert(0, "-y")
-    parser.add_argument(*spellings, dest=names[0].replace("-", "_"), **settings)  # type: ignore[arg-type]
+    settings.setdefault("dest", names[0].replace("-", "_"))
+    parser.add_argument(*spellings, **settings)  # type: ignore[arg-type]
 
 
 def add_seed(parser: argparse.ArgumentParser, *, alone: bool = True) -> None:

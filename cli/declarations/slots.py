@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 from argparse import ArgumentParser, Namespace
-from functools import partial
 from typing import TYPE_CHECKING
 
 from shoal.cli.console.argument_values import percentage, ranges, slot_amount, weight
 from shoal.cli.console.output import Printer
-from shoal.cli.declarations.command import Command, Work
+from shoal.cli.declarations.command import Command, Work, bind_options
 from shoal.cli.declarations.shared_options import (
     add_move_options,
     add_option,
@@ -50,8 +49,9 @@ class Reshard(Command):
     def bind(self, options: Namespace, credentials: Credentials, printer: Printer) -> Work:
         from shoal.cli.commands.reshard import run_reshard
 
-        return partial(
+        return bind_options(
             run_reshard,
+            options,
             options.seed,
             credentials,
             printer,
@@ -59,10 +59,7 @@ class Reshard(Command):
             sources=getattr(options, "from"),
             target=options.to,
             count=options.slots,
-            ranges=options.ranges,
             databases=[number for first, last in options.databases for number in range(first, last + 1)],
-            dry_run=options.dry_run,
-            yes=options.yes,
         )
 
 
@@ -113,18 +110,14 @@ class Rebalance(Command):
     def bind(self, options: Namespace, credentials: Credentials, printer: Printer) -> Work:
         from shoal.cli.commands.rebalance import run_rebalance
 
-        return partial(
+        return bind_options(
             run_rebalance,
+            options,
             options.seed,
             credentials,
             printer,
             migrate_options(options),
             weights=options.weight,
-            use_empty=options.use_empty_primaries,
-            threshold=options.threshold,
-            by=options.by,
-            simulate=options.simulate,
-            yes=options.yes,
         )
 
 
@@ -146,12 +139,14 @@ class Fix(Command):
             help="also look for keys on nodes that do not own their slot",
         )  # fmt: skip
         add_option(
-            parser, "fix-with-unreachable-masters", "fix-with-unreachable-primaries", action="store_true",
+            parser, "fix-with-unreachable-masters", "fix-with-unreachable-primaries",
+            dest="with_unreachable", action="store_true",
             help="give away the slots of primaries that are down; "
             "their keys are lost when they come back",
         )  # fmt: skip
         parser.add_argument(
             "--erase-stray-keys",
+            dest="discard_strays",
             action="store_true",
             help="delete keys that a former owner of their slot has kept, instead of bringing them back",
         )
@@ -165,15 +160,4 @@ class Fix(Command):
     def bind(self, options: Namespace, credentials: Credentials, printer: Printer) -> Work:
         from shoal.cli.commands.fix import run_fix
 
-        return partial(
-            run_fix,
-            options.seed,
-            credentials,
-            printer,
-            migrate_options(options),
-            search_multiple_owners=options.search_multiple_owners,
-            with_unreachable=options.fix_with_unreachable_masters,
-            discard_strays=options.erase_stray_keys,
-            dry_run=options.dry_run,
-            yes=options.yes,
-        )
+        return bind_options(run_fix, options, options.seed, credentials, printer, migrate_options(options))

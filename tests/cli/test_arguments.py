@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 import subprocess
 import sys
+from argparse import Namespace
 from fractions import Fraction
 from pathlib import Path
 
@@ -12,6 +13,7 @@ import pytest
 
 from shoal import __version__
 from shoal.cli.arguments import build_parser
+from shoal.cli.declarations.command import bind_options
 from shoal.cli.network.addresses import Address
 from tests.cli.conftest import shoal_process
 from tests.patience import DEADLINE_SECONDS
@@ -43,6 +45,21 @@ def test_addresses_weights_and_ranges_are_parsed() -> None:
     assert options.seeds == (Address("127.0.0.1", 7000),)
     assert options.weight == [("a", Fraction(3, 2)), ("b", Fraction(0)), ("c", Fraction(2))]
     assert build_parser().parse_args(["reshard", SEED, "--ranges", "0-2,9"]).ranges == [(0, 2), (9, 9)]
+
+
+def test_keyword_parameters_get_the_options_of_their_names_unless_they_are_derived() -> None:
+    async def run(seed, *, yes, count, force=False): ...
+
+    options = Namespace(seed="unused", yes=True, count=1, force=True, json=True)
+    work = bind_options(run, options, SEED, count=2)
+    assert (work.args, work.keywords) == ((SEED,), {"yes": True, "count": 2, "force": True})
+
+
+def test_a_parameter_without_an_option_does_not_silently_keep_its_default() -> None:
+    async def run(*, dry_run=False): ...
+
+    with pytest.raises(AttributeError, match="dry_run"):
+        bind_options(run, Namespace(simulate=True))
 
 
 @pytest.mark.slow
