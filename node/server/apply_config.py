@@ -111,6 +111,7 @@ def _register(context: ServerContext, hooks: Hooks) -> None:
 
 
 def _apply_encodings(context: ServerContext) -> None:
+    """Copy the sizes up to which values keep a compact encoding to where the value types read them."""
     for name in _ENCODINGS:
         directive = DIRECTIVES[name]
         setattr(context.encoding_limits, directive.attribute, context.config.value(directive))

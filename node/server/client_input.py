@@ -2,6 +2,9 @@
 
 Complete commands go to the `Dispatcher`. Input that cannot run yet stays in the session: parsed in `pending`,
 unparsed in `read_ahead`.
+
+A *turn* is one iteration of the event loop. A client's *share* is what it may run in one, limited by the
+number of commands, their time and their output. Its `credit_bytes` are the output that needs no check.
 """
 
 from __future__ import annotations
@@ -66,6 +69,7 @@ class ClientInput:
 
     def receive(self, session: Session, data: bytes) -> None:
         """Run the commands that `data` completes, up to the client's share of the turn."""
+        # This is no client, but our proxy's connection to a primary. Its input consists of replies.
         if session.upstream is not None:
             session.upstream.receive(data)
             return
@@ -76,6 +80,7 @@ class ClientInput:
         self._context.statistics.reads += 1
         self._context.statistics.input_bytes += len(data)
         session.total_input_bytes += len(data)
+        # With `at-least-once-pops`, new input shows that the client has received its earlier pops.
         if session.unreceived_pops is not None:
             self._pop_log.input_arrived(session)
         if not self._defer(session, data):

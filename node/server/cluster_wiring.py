@@ -1,4 +1,8 @@
-"""Adds the parts of cluster mode to a `Server`. A standalone node imports none of them."""
+"""Adds the parts of cluster mode to a `Server`. A standalone node imports none of them.
+
+The *view* is what this node knows of the cluster: its nodes, their roles and their slots. A `Handoff` is the
+record of one atomic slot migration, and sets of slots are bit masks.
+"""
 
 from __future__ import annotations
 
@@ -30,6 +34,7 @@ from shoal.node.server.state.context import ServerContext
 def recall_shard(context: ServerContext, saved: SavedConfig | None) -> None:
     """Keep the view from nodes.conf, so that a single shard can answer as a Sentinel while it loads.
 
+    With `cluster-single-shard`, one primary has all slots, and clients may find it as they would by Sentinel.
     Like a Sentinel that restarts, it names the primary that it knew last. If that was the node itself, it
     cannot tell who has taken over, and keeps nothing.
     """
@@ -46,6 +51,7 @@ def join_cluster(
     data_shard = server.replication.provenance.recorded_shard
     dataset = KeyCounts(server.context, server.replication)
     if saved is not None and not server.replication.is_restart_clean:
+        # The loaded files are not those of the recorded stop, so they may lack writes.
         saved = replace(saved, clean_stop=None)
     if saved is not None and server.replication.loaded_imports:
         saved = _with_imports(saved, server.replication.loaded_imports, now_ms)
@@ -91,7 +97,10 @@ def _with_imports(saved: SavedConfig, imports: list[Handoff], now_ms: int) -> Sa
 
 
 def _apply_durable_mode(server: Server) -> None:
-    """Create or remove `server.durable`, so that it exists exactly while the cluster is in durable mode."""
+    """Create or remove `server.durable`, so that it exists exactly while the cluster is in durable mode.
+
+    In that mode, a reply waits until replicas have confirmed the writes before it (`durable/`).
+    """
     assert server.cluster is not None
     if server.cluster.machine.is_durable and server.durable is None:
         server.durable = DurableMode(

@@ -2,6 +2,9 @@
 
 This is the reference, and it runs any command in any state. A compiled node has a loop of its own
 (`native/client_input.pyx`), and calls `execute` only for the commands that it cannot run.
+
+The checks, such as authentication and slot ownership, are the *gates* of `gate_table.py`. A *closed* one
+applies to the command now, and may refuse it or make it wait.
 """
 
 from __future__ import annotations
@@ -67,7 +70,11 @@ class Dispatcher:
             entry.reset_statistics()
 
     def execute_share(self, session: Session, waiting: deque[Arguments]) -> None:
-        """Run and remove commands until the client blocks or has had its share of the turn."""
+        """Run and remove commands until the client blocks or has had its share of the turn.
+
+        A turn is one iteration of the event loop. The share ends after `SHARE_NS`, or once the client's
+        unsent output exceeds its budget.
+        """
         clock_ns = self._runner.timer.clock_ns
         began_ns = clock_ns()
         budget = self._client_limits.output_budget(session)
@@ -80,7 +87,10 @@ class Dispatcher:
                 break
 
     def execute(self, session: Session, argv: Arguments) -> None:
-        """Run or queue one command, or refuse it at the first closed gate."""
+        """Run or queue one command, or refuse it at the first closed gate.
+
+        A client with a `divert` has a dispatcher of its own, as on the Sentinel port or the proxy's port.
+        """
         if session.divert is not None:
             session.divert(session, argv)
         else:
@@ -94,6 +104,7 @@ class Dispatcher:
         entry: CommandEntry | None = None
         try:
             entry = self.table.find(argv)
+            # While `running` is set, the client's own invalidations and messages wait for its reply.
             self._tracking.running = session
             reply = self._check_and_run(session, entry, argv)
         except CommandError as error:

@@ -5,6 +5,10 @@ server's present state. Sets of gates are bit masks in which the first row has t
 
 A *link* is a connection on which another node's proxy forwards the commands of its plain port. The clients of
 that port take the cluster for a standalone server.
+
+The *shared state* is the users, functions and directives that all nodes have alike. A *single shard* is a
+cluster whose one primary has all slots. A *whole database* is one above 0 that lives on a single primary, the
+owner of its *home slot*.
 """
 
 from __future__ import annotations
@@ -164,7 +168,11 @@ class GateChecks:
         check_stays_in(session.db.index, entry, argv, is_nested=session.transaction is not None)
 
     def check_scan(self, session: Session, entry: CommandEntry, argv: Arguments, flags: int) -> None:
-        """Refuse PLAIN-SCAN in database 0 unless the slot in its cursor is served here with all its keys."""
+        """Refuse PLAIN-SCAN in database 0 unless the slot in its cursor is served here with all its keys.
+
+        PLAIN-SCAN is the proxy's form of SCAN. It visits one slot after another, so a slot that is only
+        partly here would make it miss keys.
+        """
         gates = self._gates
         if gates.served is not None and not session.db.index:
             slot = parse_cursor(argv[1]) % SLOT_COUNT
@@ -172,7 +180,10 @@ class GateChecks:
                 raise CommandError(f"TRYAGAIN Slot {slot} is moving or down")
 
     def check_covered(self, session: Session, entry: CommandEntry, argv: Arguments, flags: int) -> None:
-        """Refuse PLAIN-KEYS or PLAIN-FLUSH unless this node has all keys of a slot that it asks for."""
+        """Refuse PLAIN-KEYS or PLAIN-FLUSH unless this node has all keys of a slot that it asks for.
+
+        With these, the proxy runs a command such as KEYS or FLUSHDB on the slots in the bitmap `argv[1]`.
+        """
         covered_slots(self._context, argv[1])
 
     def hold_for_shared_state(
@@ -212,6 +223,8 @@ class GateChecks:
         """Postpone a command that the shard cannot serve or confirm at the moment.
 
         A command for another node's slot is redirected instead. A blocking command keeps its timeout.
+        In durable mode, replicas *confirm* a write before its reply leaves. An outage is a time in which they
+        cannot, or in which a single shard is briefly down (`durable/outage_check.py`).
         """
         if not waits_for_outage(self._context, session, entry, argv, may_write=bool(flags & _MAY_WRITE)):
             return False
@@ -249,7 +262,11 @@ class GateChecks:
         return not admit(self._context, session, entry, is_write=bool(flags & _WRITE))
 
     def check_durable(self, session: Session, entry: CommandEntry, argv: Arguments, flags: int) -> None:
-        """In durable mode: note whether the reply needs confirmation, and refuse data that is in doubt."""
+        """In durable mode: note whether the reply needs confirmation, and refuse data that is in doubt.
+
+        Such a reply leaves only once enough replicas have all earlier writes. Data is in doubt if
+        another node may have newer writes, or the latest ones stay unconfirmed.
+        """
         check_durable(self._gates, session, entry)
 
     def check_slot(
@@ -338,6 +355,8 @@ class GateChecks:
 
     def request_marker(self, session: Session, entry: CommandEntry, argv: Arguments, flags: int) -> None:
         """In durable mode, end this turn with a marker in the replication stream, for replicas to confirm.
+
+        A marker numbers the writes before it. Replies wait until enough replicas have acknowledged it.
 
         How it arises: a primary has been replaced and does not know it yet. A DEL finds no key there.
         Why it matters: nothing has changed, so no marker would hold the reply. But the shard has that key.

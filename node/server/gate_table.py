@@ -5,6 +5,7 @@ not. `Gate` explains the columns. Compiled code leaves a command to Python if an
 except for a write that names none of the keys in flight, and for the command after ASKING in an open slot.
 A gate that keeps a node from serving takes its `when` from `conditions/table.py`, so that operators see it.
 
+A gate *closes* a command if it applies to it. It then refuses the command, delays it or lets a rule decide.
 A client with `is_link` is the connection on which a node's proxy forwards its clients' commands.
 """
 
@@ -35,6 +36,7 @@ from shoal.node.server.state.gates import (
 
 
 def having(flags: Flag) -> Callable[[CommandEntry], object]:
+    """Return the test of a gate that applies to the commands with any of these flags."""
     return lambda command: command.flag_bits & int(flags)
 
 
@@ -55,7 +57,10 @@ def until_first_write(start: str = SAME) -> InScript:
 
 
 def depends_on_version(command: CommandEntry) -> bool:
-    """Whether an emulated server may lack the command or an option. A script may call such a command."""
+    """Whether an emulated server may lack the command or an option. A script may call such a command.
+
+    With the directive `emulate`, the node refuses what a given release of Redis or Valkey does not have.
+    """
     return bool(command.script_at) or varies(command.spec)
 
 

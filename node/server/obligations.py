@@ -21,6 +21,8 @@ MIGRATEs and the proxy's writes wait, so two nodes that send keys to each other 
 
 An atomic migration owes nothing. Its stage is in nodes.conf and on the replicas, and the pause suspends it.
 Nor does a snapshot, or a rewrite of a complete AOF: the final snapshot and the old files replace those.
+
+The *proxy* forwards the commands of clients without cluster support to other nodes (`plain/`).
 """
 
 from __future__ import annotations
@@ -154,7 +156,11 @@ class Obligations:
         return "" if has_other_copy else fault
 
     def _aof_fault(self) -> str:
-        """Return why the AOF lacks writes and will not get them soon, or an empty string."""
+        """Return why the AOF lacks writes and will not get them soon, or an empty string.
+
+        An AOF `is_whole` once its first rewrite has put the dataset into it. Before that, there is no fault
+        while that rewrite runs or can start.
+        """
         aof = self._aof
         if aof.state is AofMode.OFF:
             return ""
@@ -164,18 +170,21 @@ class Obligations:
             return aof.error or ""
         if aof.rewriting_since is not None:
             return ""
+        # In durable mode, no rewrite starts while this node may not confirm writes.
         may_start = self._replication.markers.may_confirm and not self._gates.is_script_suspended
         if may_start and aof.last_rewrite_ok:
             return ""
         return aof.error or "it cannot be created"
 
     def _is_spare(self) -> bool:
+        """Whether this cluster node has nothing to lose: it has no keys, and its shard has no slots."""
         cluster = self._context.cluster
         if cluster is None or len(self._context.keyspace):
             return False
         return not cluster.view.myself.shard_primary.slot_count
 
     def _has_current_replica(self) -> bool:
+        """Whether a replica has acknowledged all our writes, and is neither failing nor reports a fault."""
         broken: set[str] = set()
         if (cluster := self._context.cluster) is not None:
             replicas = cluster.view.myself.replicas

@@ -1,6 +1,7 @@
 """Runs commands from the replication stream, the AOF or the source of a migration.
 
-They passed the gates when they first ran, and the keys that have expired since then stay visible to them.
+They passed the checks of `gate_table.py` when they first ran, and skip them here. The keys that have expired
+since then stay visible to them. A long script may be *suspended*, and then ends in a later turn of the loop.
 """
 
 from __future__ import annotations
@@ -60,6 +61,7 @@ class Replay:
 
         Returns their size in RESP, which is 0 if none ran, and the errors of the transaction.
         """
+        # Only Python shows commands to MONITOR clients.
         if self.compiled is None or session.transaction is not None or self._runner.monitors.sessions:
             return 0, []
         with Replaying(self._keyspace):
@@ -97,6 +99,9 @@ class Replay:
         return reply
 
     def apply_imported(self, session: Session, entry: CommandEntry, argv: Arguments) -> None:
-        """Run and propagate a write to a slot that is being imported. Raises what the handler raises."""
+        """Run and propagate a write to a slot that is being imported. Raises what the handler raises.
+
+        The source of an atomic migration sends it. It gets no reply, and does not count in the statistics.
+        """
         with Replaying(self._keyspace):
             self._runner.run_uncounted(session, entry, argv)

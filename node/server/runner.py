@@ -1,4 +1,4 @@
-"""Runs a command that has passed the gates, and does everything that must follow it.
+"""Runs a command that has passed the checks of `gate_table.py`, and does everything that must follow it.
 
 There are two steps, whether the command comes from a client, a script, the primary or the AOF:
 
@@ -122,7 +122,10 @@ class CommandRunner:
     def resume(
         self, session: Session, entry: CommandEntry, argv: Arguments, write: Callable[[], Reply]
     ) -> Reply:
-        """Like `call`, for the final `write` of a long command that has prepared it in steps."""
+        """Like `call`, for the final `write` of a long command that has prepared it in steps.
+
+        Other clients have run between those steps (`jobs/stepping.py`), so the write is timed on its own.
+        """
         timer = self.timer
         changes = self._keyspace.changes
         timer.start()
@@ -136,7 +139,10 @@ class CommandRunner:
         return reply
 
     def retry(self, session: Session, attempt: Callable[[], Reply]) -> bool:
-        """Retry the command of a client that is blocked on keys. Returns whether it has finished."""
+        """Retry the command of a client that is blocked on keys. Returns whether it has finished.
+
+        `attempt` returns NO_REPLY if there is still nothing to take. The client then stays blocked.
+        """
         entry = session.last_entry
         blocked = session.blocked
         timer = self.timer
@@ -220,6 +226,8 @@ class CommandRunner:
         """Add a command to the writes to propagate, if it has changed data or asked to propagate something.
 
         `changes` is `Keyspace.changes` before the call.
+
+        A handler sets `session.propagated` to the commands that replace it, as SPOP becomes SREM.
         """
         if not self._keyspace.is_propagating:
             session.propagated = None
@@ -234,6 +242,7 @@ class CommandRunner:
             size = self.replies.send(session, entry, argv, reply)
             if self._metered:
                 self.timer.meter.count(self._metered, 0, size)
+            # The messages that the command has published to its own client follow its reply.
             if self._pubsub.held:
                 self._pubsub.send_held()
         if self.ready_keys:

@@ -1,7 +1,7 @@
 """Serves the clients of `cluster-sentinel-port`, who must take this node for a Sentinel and nothing else.
 
 Their commands are diverted here, so the other clients pay nothing. They have channels of their own, and no
-command that reaches the dataset. The gates protect the dataset, so none of them applies here.
+command that reaches the dataset. The checks of `gate_table.py` protect it, so none applies here.
 Users, passwords and the limits on clients are those of the node.
 """
 

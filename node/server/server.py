@@ -1,6 +1,9 @@
 """Creates and connects the parts of a server, and runs their work at the start of each turn.
 
-The package docstring explains how a runtime drives a `Server`. A command's path starts in `client_input.py`.
+A *turn* is one iteration of the event loop. A *tick* is the periodic work, ten times a second. The package
+docstring explains how a runtime drives a `Server`. A command's path starts in `client_input.py`.
+The *plain port* is that of the proxy for clients without cluster support. The *shared state* is the users,
+functions and directives that all nodes of a cluster have alike.
 """
 
 from __future__ import annotations
@@ -274,7 +277,8 @@ class Server:
     def _copy_cluster_state(self, auxiliary: Mapping[bytes, bytes]) -> None:
         """After a full sync, adopt the state that came with the keys, from the snapshot's auxiliary fields.
 
-        The proxies' links are closed, because the sync may have dropped their writes.
+        That is durable mode's position, unreceived pops, keys that MIGRATE may have copied, the dataset's
+        origin, and slot migrations. The proxies' links are closed: the sync may have dropped their writes.
         """
         history = self.replication.history
         old_initial_replid = history.initial_replid
@@ -342,6 +346,7 @@ class Server:
         ]
 
     def _shared_state_jobs(self) -> Iterator[Job]:
+        """In cluster mode, yield the job that makes the loaded functions match the shared state."""
         if self.config.cluster_enabled:
             shared = self.shared_state.libraries
             yield Job(shared.reconcile, lambda: NOW if shared.is_due else NEVER, work=shared.entries)
@@ -369,7 +374,10 @@ class Server:
 
     @property
     def has_work_for_full_turn(self) -> bool:
-        """Whether a command has left more than its writes and replies, or a client waits for its turn."""
+        """Whether a command has left more than its writes and replies, or a client waits for its turn.
+
+        If not, the compiled event loop may end the turn by itself, without Python's bookkeeping.
+        """
         leftovers = self.effects or self.tracking.to_broadcast or self.client_eviction.touched
         return bool(leftovers) or any(self._queues)
 
@@ -383,7 +391,10 @@ class Server:
 
     @property
     def needs_ticks(self) -> bool:
-        """Whether something is pending that only periodic work would notice, or bring to an end."""
+        """Whether something is pending that only periodic work would notice, or bring to an end.
+
+        If not, an idle node may tick only once a second (`runtime/idle_mode.py`).
+        """
         gates = self.gates
         rdb = self.rdb
         aof = self.aof
@@ -475,7 +486,7 @@ class Server:
         session = kind(self, self.context.new_session_id(), address, local_address)
         self.sessions[session.id] = session
         if self.durable is not None:
-            session.skips_confirmation = True
+            session.skips_confirmation = True  # it has seen no data, so its output need not wait for replicas
         self.client_limits.add(session)
         return session
 

@@ -2,6 +2,11 @@
 
 Command handlers reach every part of the server through `session.server`. The parts themselves know only
 the base class, `Session`.
+
+Most methods implement `Call` (`node/commands/call.py`), the interface that handlers use. A *whole database*
+is one above 0 that lives on one shard, the owner of its *home slot*. A *link* is a connection on which
+another node's proxy forwards the commands of its *plain* clients, which have no cluster support. A *shard
+query*, such as FT.SEARCH, runs on all shards, and the node that got it merges their answers.
 """
 
 from __future__ import annotations
@@ -129,6 +134,7 @@ class ServerSession(Session):
 
     @property
     def has_slots(self) -> bool:
+        """False on a cluster node that is no primary of any slot, such as a replica or an empty node."""
         return self.server.cluster is None or self.server.cluster.view.myself.owns_slots
 
     @property
@@ -155,7 +161,11 @@ class ServerSession(Session):
                 )
 
     def may_cross_slots(self, command: str) -> bool:
-        """Whether `command` may use keys of several slots. A single shard allows it, and counts the call."""
+        """Whether `command` may use keys of several slots. A single shard allows it, and counts the call.
+
+        A single shard is a cluster whose one primary has all slots. The count shows what would fail with more
+        shards.
+        """
         if self.home_slot is not None:
             return True
         if self.server.gates.serves_any_slot:
@@ -224,9 +234,9 @@ class ServerSession(Session):
         return key_patterns(self.user, request, access)
 
     def _client_patterns(self, access: Access) -> Sequence[bytes]:
-        """The key patterns of the client that has sent the command.
+        """Return the ACL key patterns of the client that has sent the command.
 
-        For a shard query, another node has it.
+        For a shard query, that client is on another node, and its patterns have come with the query.
         """
         patterns = self._key_patterns(access)
         if self.scope is None:
@@ -236,6 +246,10 @@ class ServerSession(Session):
         return self.scope.writable if access is Access.WRITE else self.scope.readable
 
     def _sees_all_keys(self) -> bool:
+        """Whether neither ACL rules, nor a shard query's slots, nor a migration keep any key from a command.
+
+        A slot is *hidden* while its keys are here only as the copy of an atomic migration.
+        """
         return not self.restricted and self.scope is None and not self.db.has_hidden_slots
 
     def key_filter(self, *, writes: bool = False) -> KeyTest | None:
@@ -253,7 +267,11 @@ class ServerSession(Session):
         return key_test(patterns, self.scope.key_test(self.server.context))
 
     def key_limits(self, prefixes: Sequence[bytes]) -> KeyLimits:
-        """Like `key_filter`, for an index over these prefixes: the ACL test and the slots are kept apart."""
+        """Like `key_filter`, for an index over these prefixes: the ACL test and the slots are kept apart.
+
+        The result has the ACL test or None, the mask of the slots to answer for, and the keys for which
+        another shard has answered.
+        """
         if self._sees_all_keys():
             return _NO_LIMITS
         patterns = self._client_patterns(Access.READ)
@@ -268,6 +286,7 @@ class ServerSession(Session):
 
     @property
     def can_wait(self) -> bool:
+        """Whether the command may block. One in a transaction, a script or a replay must finish at once."""
         return not (self.in_exec or self._is_replay)
 
     def run_in_steps(self, steps: Steps | Preparation) -> Reply:
@@ -298,6 +317,7 @@ class ServerSession(Session):
         return self.server.context.clock_ns()
 
     def wait_for_keys(self, wait: KeyWait) -> Reply:
+        """Block the client until a key is ready, or return the reply of a command that may not block."""
         if not self.can_wait:
             return wait.no_wait_reply
         self.server.blocked_on_keys.block(self, wait)
@@ -317,10 +337,14 @@ class ServerSession(Session):
         self.server.blocked_on_keys.wake(self.db, key)
 
     def begin_suspension(self) -> None:
+        """Block the client while its long script is suspended, so that the node can do other work."""
         self.server.blocked.block(self, Blocked(BlockReason.SCRIPT))
 
     def end_suspension(self, reply: Reply) -> None:
-        """Continue with the client's next commands. A proxy's link gets NACKs for them instead."""
+        """Continue with the client's next commands. A proxy's link gets NACKs for them instead.
+
+        A NACK returns a command to the proxy without running it, because its client may have given up.
+        """
         nack_backlog(self)
         self.server.run_pending(self)
 
@@ -368,6 +392,7 @@ class PlainSession(ServerSession):
         return self.server.plain_port.pubsub
 
     def _update_flags(self) -> None:
+        """Also tell the proxy, whose fast path must check the client's changed state again."""
         super()._update_flags()
         if self.forwarding is not None:
             self.forwarding.session_changed()

@@ -21,12 +21,21 @@ _SOURCE_AND_DESTINATION = [(1, 0, True), (2, 0, True)]
 """The `begin`, `last` and `is_range` of the two keys of a command such as LMOVE."""
 
 KeyLayout = tuple[int, int, int, int]
-"""The `first_key`, `key_step`, `key_count` and `after_keys` of a `Command`."""
+"""The `first_key`, `key_step`, `key_count` and `after_keys` of a `Command`.
+
+The first key's position, and the distance to each further one. The count is 0 if it varies, and the last
+number then says how many arguments follow the keys.
+"""
 _NO_LAYOUT: KeyLayout = (0, 0, 0, 0)
 
 
 def kind_of(name: bytes, entry: CommandEntry) -> str:
-    """Return the name of the command's `Kind`. `name` is the one that clients use."""
+    """Return how the compiled dispatcher runs a command. `name` is the one that clients use.
+
+    A "handler" uses nothing but keys, a "connection" command changes only its client, and a "report" only
+    reads the server. Scripts and the commands of transactions have their own kinds. "other" is left to
+    Python.
+    """
     declared = entry.spec.name
     if name != declared.partition("|")[0].lower().encode():  # it has been renamed
         return "other"
@@ -36,7 +45,10 @@ def kind_of(name: bytes, entry: CommandEntry) -> str:
 
 
 def roles_of(entry: CommandEntry) -> tuple[bool, bool, bool, bool]:
-    """Return the `is_read`, `is_subscription`, `is_replconf` and `may_add_job` of a `Command`."""
+    """Return the `is_read`, `is_subscription`, `is_replconf` and `may_add_job` of a `Command`.
+
+    The last says whether its Python handler may make background work due.
+    """
     spec = entry.spec
     may_add_job = not (entry.changes_client or spec.name in PUBLISHING)
     return Flag.READONLY in spec.flags, spec.name in SUBSCRIPTIONS, spec.name == "REPLCONF", may_add_job
@@ -51,7 +63,10 @@ def compiled_handler(entry: CommandEntry) -> object:
 
 
 def key_access(entry: CommandEntry) -> int:
-    """Return the ACL permissions on the keys that are enough for any arguments."""
+    """Return the ACL permissions on the keys that are enough for any arguments.
+
+    The result is a mask of `Access`. If the use of a key depends on the arguments, it has both.
+    """
     access = 0
     for keys in entry.spec.keys:
         access |= needed_access(keys.use) if keys.used_as is None else Access.BOTH
@@ -75,5 +90,6 @@ def key_layout(entry: CommandEntry) -> KeyLayout:
         first, step, count, after = part.start, part.step, 0, -(part.stop or 0)
     else:
         return _NO_LAYOUT
+    # The positions hold only if the arity guarantees that the keys are there.
     is_mandatory = 0 < first <= entry.min_args - max(count, 1) - after
     return (first, step, count, after) if is_mandatory else _NO_LAYOUT
