@@ -35,8 +35,10 @@ class Pause:
         self.only_writes = True
         """Whether CLIENT PAUSE lets reads pass. The other pauses always do."""
         self.on_client_pause: Callable[[], None] = lambda: None
+        """Called for each CLIENT PAUSE. An embedded node uses it to tell its owner."""
 
     def _update_flags(self) -> None:
+        """Recompute `until_ms`, and report the change. Each assignment to a `FlagInput` calls this."""
         self.until_ms = max(self.operator_until_ms, self.failover_until_ms, self.shutdown_until_ms)
         self._on_change()
 

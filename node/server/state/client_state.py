@@ -34,17 +34,24 @@ class BlockReason(Enum):
     """Why a client is blocked. INFO and CLIENT LIST do not distinguish the reasons."""
 
     PAUSE = "pause"
+    """The command has not run, and is tried again after a pause or a delay."""
     OUTAGE = "outage"
+    """The shard cannot serve or confirm the command at the moment."""
     WAIT = "wait"
     MIGRATE = "migrate"
+    """The command has not run, and waits for MIGRATE or a slot migration."""
     SETSLOT = "setslot"
     FAILOVER = "failover"
     RUNTIME = "runtime"
+    """The runtime does I/O for the command, as for SAVE or MIGRATE."""
     KEYS = "keys"
     SCRIPT = "script"
     SHARDS = "shards"
+    """Other nodes have yet to answer a query, or to store a change of the shared state."""
     STEPS = "steps"
+    """A long command runs in slices, between those of other clients."""
     FORWARDED = "forwarded"
+    """A client of the proxy waits until its earlier commands are answered."""
 
     __hash__ = object.__hash__  # that of `Enum` is written in Python
 
@@ -70,14 +77,19 @@ class Blocked:
 
 @dataclass(slots=True)
 class AwaitsMajority(Blocked):
-    """The wait of a client that changes the shared state."""
+    """The wait of a client until a majority of the nodes has its change of users, functions or directives."""
 
     must_close: bool = False
     """Whether its user has gone meanwhile. It still gets its reply."""
 
 
 class Forwarded(Protocol):
-    """The commands of a plain client that other nodes have yet to answer. See `plain/client.py`."""
+    """The commands of a plain client that other nodes have yet to answer. See `plain/client.py`.
+
+    A plain client has no cluster support, so this node is its proxy. The proxy is told of the client's EOF
+    (`input_ended`), of a change of its state, of the list pops that it has received, and of its closing
+    (`end`). After `pause`, it starts no command until all earlier ones are answered.
+    """
 
     has_received_all: bool
     """Whether the client has closed its connection after every reply was delivered."""
@@ -100,7 +112,10 @@ class Forwarded(Protocol):
 
 
 class UpstreamConnection(Protocol):
-    """A connection on which this node forwards such commands. See `plain/upstream.py`."""
+    """A connection on which this node forwards such commands. See `plain/upstream.py`.
+
+    `receive` takes the primary's replies, and returns whether handling them has run Python code.
+    """
 
     def opened(self) -> None: ...
 

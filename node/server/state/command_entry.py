@@ -1,4 +1,8 @@
-"""A row of a server's command table."""
+"""A row of a server's command table.
+
+A *whole database* is one above 0 that lives on one shard. Its *home slot* routes all its commands, whatever
+keys they name. The *compiled dispatcher* is the fast path in `native/`.
+"""
 
 from __future__ import annotations
 
@@ -59,7 +63,7 @@ _CHANGE_THEIR_CLIENT = SUBSCRIPTIONS | {
 
 
 def nothing_served() -> bytearray:
-    """The initial value of `Gates.served`."""
+    """Return the initial `Gates.served`: a level for each slot, and for the two pseudo-slots."""
     served = bytearray(SLOT_COUNT + 2)
     served[ANY_SLOT] = SERVED
     return served
@@ -232,6 +236,7 @@ def _is_direct(spec: CommandSpec, flags: int) -> bool:
 
 
 def _uses_database(spec: CommandSpec, flags: int) -> bool:
+    """Whether a command names keys, or reads or writes the selected database without any, as DBSIZE does."""
     is_for_node = spec.group == "scripting" or spec.name in _FOR_THE_NODE
     return bool(spec.keys or (flags & (_READONLY | _WRITE) and not is_for_node))
 
@@ -246,7 +251,11 @@ def _count_position(spec: CommandSpec) -> int:
 
 
 def _key_slice(spec: CommandSpec) -> slice | None:
-    """Return the slice of `argv` that has the keys, if it is counted from the end, as in MGET and BLPOP."""
+    """Return the slice of `argv` that has the keys, if it is counted from the end, as in MGET and BLPOP.
+
+    In a key specification, a negative `last` counts from the end. A `limit` above 1 means that only a part of
+    the remaining arguments are keys, as in XREAD.
+    """
     if len(spec.keys) != 1:
         return None
     keys = spec.keys[0]

@@ -40,6 +40,7 @@ class CommandTable:
         """Containers that also run without a subcommand, such as COMMAND."""
         self.all_entries: list[CommandEntry] = []
         self._fixed_replies: dict[Callable[[], Reply], Encodable] = {}
+        # The opt-in commands exist only while the directive `emulate` names a server.
         self._add(with_opt_in_commands() if emulates else COMMANDS)
         for renaming in renamings:
             self._rename(renaming)
@@ -82,7 +83,10 @@ class CommandTable:
         return self.look_up(argv) is not None
 
     def find_replayed(self, argv: Arguments) -> tuple[CommandEntry, Arguments]:
-        """`find` for a command from a primary or the AOF. Also returns the arguments to run it with."""
+        """`find` for a command from a primary or the AOF. Also returns the arguments to run it with.
+
+        Another server may propagate a command in a form of its own. `REWORDINGS` translates that.
+        """
         entry = self.find(argv)
         reword = REWORDINGS.get(entry.spec.name)
         return entry, argv if reword is None else reword(argv)

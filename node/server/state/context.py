@@ -1,6 +1,9 @@
 """The state that all parts of a server share.
 
 A part takes the `ServerContext` and the few other parts that it calls. The context refers to none of them.
+
+An *effect* is I/O that the runtime performs at the end of the *turn*, one iteration of the event loop.
+`steady_ms` is the monotonic time of that turn, and `now_ms` its Unix time.
 """
 
 from __future__ import annotations
@@ -124,7 +127,11 @@ class ServerContext:
         warned[text] = now_ms
 
     def record(self, kind: Kind, predicate: str, slots: int = 0, tags: tuple[Tag, ...] = ()) -> None:
-        """In cluster mode, add a sentence to the history. Its subject is this node."""
+        """In cluster mode, add a sentence to the history. Its subject is this node.
+
+        The history is the node's list of recent cluster events, for diagnosis. `predicate` is the sentence
+        without its subject, `slots` a bit mask of the slots concerned, and tools match on `tags`.
+        """
         if self.cluster is not None:
             me = self.cluster.view.myself.id
             note = Note(kind, me, f"{me} {predicate}", slots, tags)
@@ -136,7 +143,11 @@ class ServerContext:
         return self.keyspace.steady_ms if self.has_test_clock else self.keyspace.now_ms
 
     def addressing_for(self, session: Session | None) -> Addressing:
-        """Return how to name the cluster's nodes to a client, or without one, in an event for all clients."""
+        """Return how to name the cluster's nodes to a client, or without one, in an event for all clients.
+
+        With `cluster-external-port`, the clients of that port get the nodes' external addresses, and all
+        others get those that the nodes use among themselves.
+        """
         config = self.config
         local_address = session.local_address if session else ""
         if not config.cluster_external_port:

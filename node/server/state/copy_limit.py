@@ -64,4 +64,5 @@ class CopyLimit:
         return min(1 << self._failures, config.repl_timeout) if self._failures else 0
 
     def succeeded(self) -> None:
+        """Forget the failures of this kind of job, so that its next attempt counts as a first one."""
         del self._context.keyspace.copies.failures[self._job]

@@ -93,7 +93,10 @@ class ReplaceSnapshot:
 
 @dataclass(frozen=True, slots=True)
 class KeepDataset:
-    """Save the dataset to a new file, then call `Replication.end_keeping`. See `last_copy.py`."""
+    """Save the dataset to a new file, then call `Replication.end_keeping`. See `last_copy.py`.
+
+    This node is about to delete its keys, and may have their last copy.
+    """
 
     is_optional: bool
     """Whether the keys may be deleted if there is no place for the file."""
@@ -233,6 +236,7 @@ class MigrateKeys:
 
     @property
     def names(self) -> list[bytes]:
+        """The keys that are sent, followed by those that are only deleted on the target."""
         return [moving.key for moving in self.keys] + list(self.tombstones)
 
 

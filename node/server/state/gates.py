@@ -1,5 +1,8 @@
 """The conditions of a server, and the gates that they close. A mask has a bit for each row of the table.
 
+A *gate* is one check before a command runs, such as that for LOADING, and a row of `gate_table.py`. It is
+*closed* while it applies, and then refuses or delays the command, or has a rule decide.
+
 A part of the server reports a condition by assigning it, as in `gates.loading = True`. Every assignment here
 and every change of a directive updates the mask, so there is no list of inputs. Use immutable values.
 """
@@ -201,7 +204,11 @@ class Gates:
                     self._update()
 
     def _update(self) -> None:
-        """Recompute the closed gates, and what follows for expiry, propagation and the write guard."""
+        """Recompute the closed gates, and what follows for expiry, propagation and the write guard.
+
+        `owns_expiry` lets this node delete expired keys. The write guard stops the node if a command writes a
+        key that a migration is moving away.
+        """
         opened = sum([bit for bit, holds in self._conditions if not holds(self)])
         if self.of_proxy & ~opened & ~self._closed:  # a proxy's gate is closed now, and was open before
             self.on_proxy_gate_closed()
@@ -240,7 +247,10 @@ class Gates:
         return session.closed_gates
 
     def closing(self, entry: CommandEntry, flags: int) -> int:
-        """The gates whose `closes` holds for a command with these flags."""
+        """The gates whose `closes` holds for a command with these flags.
+
+        The flags differ from the entry's own if a script declares some. So the gates are shown a copy.
+        """
         mask = self._closing.get((entry, flags))
         if mask is None:
             flagged = entry.unused_copy(entry.handler)
@@ -263,7 +273,10 @@ class Gates:
 
     @property
     def redirects(self) -> bool:
-        """Whether this is a replica of a primary that serves all keys."""
+        """Whether this is a replica of a primary that serves all keys.
+
+        Only such a replica answers REDIRECT. In a cluster of several shards, clients get MOVED.
+        """
         return not self.is_primary and (self.is_shard_replica or not self.config.cluster_enabled)
 
     @property
@@ -272,6 +285,7 @@ class Gates:
 
     @property
     def has_linearizable_reads(self) -> bool:
+        """In durable mode: whether a read also waits for replicas, to prove that this node still leads."""
         return self.config.cluster_durable_linearizable_reads
 
     @property
@@ -281,5 +295,6 @@ class Gates:
 
     @property
     def lacks_good_replicas(self) -> bool:
+        """Whether `min-replicas-to-write` refuses writes. As in Redis, a maximum lag of 0 turns that off."""
         config = self.config
         return bool(config.min_replicas_max_lag) and self.good_replicas < config.min_replicas_to_write

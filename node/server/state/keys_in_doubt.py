@@ -1,4 +1,8 @@
-"""The keys of which MIGRATE may have left a copy on its target. See `cluster/doubt_log.py`."""
+"""The keys of which MIGRATE may have left a copy on its target. See `cluster/doubt_log.py`.
+
+`Doubts` maps each such key to the IDs of the shards that may have an old copy. The set is empty, or
+`CONDITIONAL`, if the key was being sent in a crash, so that no copy is known to be old.
+"""
 
 from __future__ import annotations
 
@@ -41,4 +45,5 @@ class KeysInDoubt:
                 del self.by_slot[slot]
 
     def snapshot_fields(self) -> dict[bytes, bytes]:
+        """Return the auxiliary RDB field that saves and replicates the set, unless that is empty."""
         return {FIELD: format_keys(self.author, self.all())} if self.by_slot else {}

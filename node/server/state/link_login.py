@@ -2,6 +2,7 @@
 
 Every such link begins with `LinkLogin.proof`, and then its `commands`: those of replication, migration,
 forwarding, queries and shared state. Redis, Valkey and earlier releases must understand the commands.
+The proof shows that both ends know `cluster-secret` (`link_proof.py`, also for `peer` and `has_invited`).
 """
 
 from __future__ import annotations

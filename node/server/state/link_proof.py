@@ -7,6 +7,8 @@ The rule: a link starts with the handshake of `link_secret.py`. Nothing else is 
     LINK-PROOF NONCE <the dialler's>  ->  +<the listener's>
     LINK-PROOF TAG <the dialler's>    ->  +<the listener's>
 
+The *dialler* is the node that connects. A *tag* is a signature with the secret, over both nonces.
+
 Shoal before 0.4 proves the secret only on the bus. So a link needs no proof while the bus has a link to the
 same node, and shows it to be that old. This knowledge is never saved, so no copy has it.
 """
@@ -44,6 +46,7 @@ def _signer(secret: str, nonces: bytes, *, is_dialler: bool) -> LinkSigner:
 
 
 def _first_secret(context: ServerContext) -> str:
+    """Return the secret with which this node signs, or an empty string. Further ones are only accepted."""
     return next(iter(context.config.cluster_secret), "")
 
 
@@ -136,12 +139,14 @@ class LinkProof:
         return self._has_invited or (peer.lacks_link_proof and is_there)
 
     def _succeed(self) -> bytes:
+        """End the proof, and return the output that was held back during it."""
         held = self._held
         self._held = b""
         self.is_pending = False
         return held
 
     def _fail(self, reason: str) -> bytes:
+        """Record and log why the link must be closed. Returns the bytes to write, which are none."""
         self.failure = reason
         self._context.warn_once(f"No link to {self._address}: {reason}")
         return b""

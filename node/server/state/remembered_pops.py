@@ -1,4 +1,7 @@
-"""The pops whose elements may not have reached their clients. See `writes/pop_log.py`."""
+"""The pops whose elements may not have reached their clients. See `writes/pop_log.py`.
+
+With `at-least-once-pops`, the elements of such a pop are pushed back into their list if its client is lost.
+"""
 
 from __future__ import annotations
 

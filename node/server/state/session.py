@@ -2,6 +2,10 @@
 
 A session has no socket. The runtime, or a test, supplies its input and sends what collects in `out`. The
 session is also the `Call` that each of the client's commands receives.
+
+A *gate* is a check before a command (`gate_table.py`). A *plain* client has no cluster support, and is served
+by a node's proxy. That forwards its commands to the primaries, on connections called *links*. In *durable
+mode*, a reply about the dataset waits until replicas have *confirmed* the writes before it.
 """
 
 from __future__ import annotations
@@ -289,7 +293,11 @@ class Session(Call, ClientConditions):
         """Apply the configured limits on the size of a command."""
 
     def skip_confirmation(self) -> None:
-        """In durable mode: the next reply says nothing about the dataset. It waits only for earlier ones."""
+        """In durable mode: the next reply says nothing about the dataset. It waits only for earlier ones.
+
+        The flag covers all output of the turn. So it is not set while output that may have to wait is queued,
+        or while a command without a reply has yet to be confirmed.
+        """
         if not (self._skips_confirmation or self.out or self.has_silent_command):
             self.skips_confirmation = True
 
@@ -336,7 +344,11 @@ class Session(Call, ClientConditions):
 
     @property
     def is_application(self) -> bool:
-        """Whether the commands are an application's, perhaps through a link, and so subject to `emulate`."""
+        """Whether the commands are an application's, perhaps through a link, and so subject to `emulate`.
+
+        With that directive, the node behaves like a given release of Redis or Valkey. Other nodes and the
+        `shoal` tool, which is known by its client name, still get all commands.
+        """
         return self._is_link or (self.takes_replies and not self.is_of_node and self.name != _TOOL_NAME)
 
     @property
@@ -346,12 +358,16 @@ class Session(Call, ClientConditions):
 
     @property
     def home_slot(self) -> int | None:
-        """In a whole database: the slot that routes this session's commands, whatever keys they name."""
+        """In a whole database: the slot that routes this session's commands, whatever keys they name.
+
+        A whole database is one above 0 that lives on one shard. For any other, this is None.
+        """
         return self.db.home_slot
 
     def await_receipt(self, number: int) -> None:
         """Note that the client has yet to acknowledge the remembered pop with this number.
 
+        With `at-least-once-pops`, an unacknowledged pop is undone if its client is lost.
         Call this before the reply to a remembered pop is sent.
         """
         if self.unreceived_pops is None:

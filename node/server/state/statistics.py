@@ -55,6 +55,7 @@ class Statistics:
         self.replication_output_rate = Rate()
         self.turns_rate = Rate()
         self.next_sample_ms = self.next_outage_log_ms = 0
+        """When the next tick is due, and when an outage of a single shard may be logged again."""
         self.migrate_links = 0
         """The number of cached MIGRATE connections. CONFIG RESETSTAT keeps it."""
         self.defrag_effort = 0
@@ -99,7 +100,7 @@ class Statistics:
         return self.input_bytes + self.replication_input_bytes
 
     def time_turns(self, total_ns: int, longest_ns: int) -> None:
-        """Record how long one or more turns took."""
+        """Record how long one or more turns of the event loop took, in total and at most."""
         self.turns_ns += total_ns
         if longest_ns > self.longest_turn_ns:
             self.longest_turn_ns = longest_ns

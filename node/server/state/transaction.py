@@ -11,7 +11,7 @@ from shoal.support.lazy_dataclasses import dataclass
 
 EXEC_ARITY = "EXECABORT Transaction discarded because of: wrong number of arguments for 'exec' command"
 OPERANDS = {b"IFEQ": 2, b"IFNE": 2, b"NX": 1, b"XX": 1}
-"""How many arguments follow each condition of EXEC. The first is a key."""
+"""How many arguments follow each condition of EXEC, as in `EXEC IFEQ key value`. The first is a key."""
 BYTES_PER_ARGUMENT = 64
 """The approximate overhead of storing one argument of a queued command."""
 

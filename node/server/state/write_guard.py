@@ -1,5 +1,6 @@
 """Stops the node if a command writes a key that is leaving, before that write is acknowledged and lost.
 
+A key is *leaving* while MIGRATE has it in flight, or an atomic migration is changing the owner of its slot.
 `leaving_keys.py` holds every such command, so this happens only if a declaration is wrong. These changes
 are allowed, because no client was promised anything about them here:
 
@@ -31,7 +32,7 @@ class WriteGuard(KeyObserver):
         self._keys: frozenset[bytes] = frozenset()
         self._slots = 0
         self._has_whole_database = False
-        """Whether one is leaving, so that a key's name says nothing."""
+        """Whether a database above 0 is leaving. All its keys move with one slot, whatever their names."""
 
     def __contains__(self, key: object) -> bool:
         """Whether a write to this key must be reported to `key_changed`, because the key may be leaving."""
@@ -40,7 +41,7 @@ class WriteGuard(KeyObserver):
         return is_in_slots or key in self._keys
 
     def protect(self, keys: frozenset[bytes], slots: int) -> None:
-        """Set the leaving keys, and the slot set whose keys are all leaving."""
+        """Set the leaving keys, and the bit mask of the slots whose keys are all leaving."""
         if keys is self._keys and slots == self._slots:
             return
         if slots != self._slots:
@@ -62,4 +63,5 @@ class WriteGuard(KeyObserver):
         """Stop the node if a command has flushed or swapped a database while keys are leaving."""
         own = self._keyspace.databases
         is_leaving = self._keys or any(own[each.index].filed_under(self._slots) for each in databases)
+        # A full sync and a load from disk replace the dataset, and are no client's write.
         ensure(self._keyspace.is_replaying or cause in ("sync", "reset") or not is_leaving, RULE)
