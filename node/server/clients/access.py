@@ -60,6 +60,7 @@ class AccessControl:
 
     @property
     def rules(self) -> RuleContext:
+        """What parsing an ACL rule depends on: the known commands, and whether new users get all channels."""
         return RuleContext(self.catalog, self.context.config.acl_pubsub_default == "allchannels")
 
     @property
@@ -116,6 +117,7 @@ class AccessControl:
 
     def check(self, session: Session, spec: CommandSpec, argv: Sequence[bytes]) -> None:
         """Raise NOPERM if the client's user may not run the command."""
+        # Another node's part of a query for all shards may count as PSYNC.
         spec = session.permitted_as(spec)
         refused = self._check_and_record(session, spec, argv, _log_context(session))
         if refused is not None:
@@ -243,7 +245,10 @@ class AccessControl:
     # --- connected clients -------------------------------------------------------------------------
 
     def disconnect_outdated_logins(self, users: dict[bytes, User]) -> None:
-        """Disconnect the clients whose login these versions of their users might have refused."""
+        """Disconnect the clients whose login these versions of their users might have refused.
+
+        They have logged in before this node learned of the change from the rest of the cluster.
+        """
         for session in list(self.context.sessions.values()):
             new = users.get(session.user.name)
             if new is not None and not session.must_authenticate and not new.accepts_all_of(session.user):
@@ -264,7 +269,10 @@ class AccessControl:
                 self._disconnect(session, by)
 
     def _disconnect(self, session: Session, by: Session | None) -> None:
-        """Disconnect a client. The one that made the change gets its reply first."""
+        """Disconnect a client. The one that made the change gets its reply first.
+
+        So does one that is waiting for other nodes to store its change: it is closed after that reply.
+        """
         if session is by:
             session.close_after_reply()
         elif isinstance(session.blocked, AwaitsMajority):
@@ -274,4 +282,5 @@ class AccessControl:
 
 
 def _log_context(session: Session) -> bytes:
+    """Return the `context` field of an ACL LOG entry."""
     return b"multi" if session.transaction is not None or session.in_exec else b"toplevel"

@@ -4,6 +4,9 @@
 A wait ends when its condition is met, when it times out, or when the client disconnects. Commands that the
 client sent in the meantime run afterwards.
 
+A *link* is a connection on which another node's proxy forwards the commands of many clients. A NACK tells the
+proxy that a command has not run, and may be sent again (`nacks.py`).
+
 A compiled node builds this file with the C types in `native/`.
 """
 
@@ -100,15 +103,18 @@ class BlockedClients:
     def keep_link_free(self, session: Session, name: str) -> None:
         """Undo the blocking of a proxy's link by raising `HELD`, unless the command may wait on this node.
 
-        Call this when a gate has held a command. It then waits on its proxy, and the link's other clients go
-        on.
+        Call this when a check, such as that for a pause, has blocked the command `name`. It then waits on its
+        proxy, and the link's other clients go on.
         """
         if not may_hold(self._context, session, name):
             self.forget(session)
             raise CommandError(HELD)
 
     def start_over(self, session: Session) -> None:
-        """Take a command that has done nothing yet through the gates again, in the next turn."""
+        """Run a blocked command that has done nothing yet again from its checks, in the next turn.
+
+        It is held by a pause whose deadline is now.
+        """
         if (blocked := self.forget(session)) is not None:
             self.block(session, Blocked(BlockReason.PAUSE, session.steady_ms, blocked.argv))
 
@@ -123,7 +129,10 @@ class BlockedClients:
         self.resume_paused()
 
     def wake_due(self) -> None:
-        """Unblock the clients that have timed out."""
+        """Unblock the clients that have timed out.
+
+        A wait without `on_timeout` has no reply of its own: its held command runs again.
+        """
         for session, blocked in self.deadlines.due(self._context.keyspace.steady_ms):
             if blocked.on_timeout is None:
                 self.unblock(session)

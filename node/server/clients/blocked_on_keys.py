@@ -336,7 +336,11 @@ class BlockedOnKeys:
     # --- keys that are leaving ---------------------------------------------------------------------
 
     def _hold(self, session: Session, wait: KeyWait, blocked_key: BlockedKey) -> bool:
-        """Set a ready key aside if serving the client may reach a leaving key. Returns whether it did."""
+        """Set a ready key aside if serving the client may reach a leaving key. Returns whether it did.
+
+        A key is leaving while MIGRATE has it in flight, or an atomic migration is changing the owner of its
+        slot. A pop from it could be lost or repeated. `is_ready` keeps it off the ready list until `release`.
+        """
         gates = self._gates
         if not (gates.migrating_keys or gates.paused_slots):
             return False
@@ -381,7 +385,11 @@ class BlockedOnKeys:
         return True
 
     def _route_again(self, session: Session, wait: KeyWait, database: Database, key: bytes) -> Decision:
-        """Route a blocked command by the slot of its ready key."""
+        """Route a blocked command by the slot of its ready key.
+
+        In a database that lives on one shard, its `home_slot` counts instead. A key of which MIGRATE may have
+        left a copy (`in_doubt`) counts as present, so that the client is not sent to that copy.
+        """
         cluster = self._context.cluster
         entry = session.last_entry
         assert cluster is not None and entry is not None

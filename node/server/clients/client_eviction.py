@@ -13,7 +13,7 @@ from shoal.node.server.state.session import Session
 
 LARGE_COMMAND_BYTES = 64 * 1024
 MIN_SHARED_LIMIT = 128 * 1024
-"""With shared state. A lower limit would evict the connections that raise it."""
+"""Applies if all nodes share their directives. A lower limit would evict the connections that raise it."""
 
 EVICTED = "it takes the most memory of all clients, and together they exceed maxmemory-clients"
 

@@ -40,7 +40,10 @@ LIST_FILTERS = (*_declare("8.1.0", "USER", "ADDR", "LADDR", "SKIPME", "MAXAGE"),
 def parse_filters(
     arguments: Sequence[bytes], caller: Session, users: Mapping[bytes, User], *, skips_caller: bool
 ) -> ClientTest:
-    """Return a test for the clients that match all filters. The last of each kind counts."""
+    """Return a test for the clients that match all filters. The last of each kind counts.
+
+    `skips_caller` is the default of SKIPME.
+    """
     tests = {"SKIPME": _parse_filter("SKIPME", b"yes" if skips_caller else b"no", caller, users)}
     words = deque(arguments)
     while words:

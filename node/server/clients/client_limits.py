@@ -38,6 +38,7 @@ def exceeds_unauthenticated_limit(session: Session) -> bool:
 def _may_lift_limits(session: Session) -> bool:
     """Whether a client's output is exempt from limits, because it may belong to a change of the shared state.
 
+    That is the users, functions and directives that all nodes have alike. Nodes pass it on with SHARED-SYNC.
     The limits can be shared too, and must not keep out the change that raises them.
     """
     name = session.last_entry.spec.name if session.last_entry is not None else ""
@@ -114,7 +115,10 @@ class ClientLimits:
         return False
 
     def apply_config(self) -> None:
-        """Apply `client-output-buffer-limit`."""
+        """Apply `client-output-buffer-limit`.
+
+        A client's output is not checked until it exceeds `credit_bytes`, so that must be below every limit.
+        """
         limits = self._context.config.client_output_buffer_limit
         named = [size for name in ("normal", "pubsub") for size in limits[name].sizes if size]
         self.credit_bytes = min([CREDIT_BYTES, *(size - 1 for size in named)])
@@ -134,6 +138,7 @@ class ClientLimits:
             return
         since_ms = steady_ms - self._context.config.timeout * 1000
         for session in list(self._context.sessions.values()):
+            # The connections of our primary, of replicas and of other nodes' proxies never time out.
             is_node = session.is_replay or session.is_replica_link or session.is_link
             if not is_node and self._is_idle(session, since_ms):
                 self._close_idle(session)
@@ -157,7 +162,11 @@ class ClientLimits:
         return session.out_bytes <= MAX_UNSENT_BYTES or session.is_replica_link or self._is_limited(session)
 
     def output_budget(self, session: Session) -> int:
-        """The size of unsent output above which the client must be checked and wait for the next turn."""
+        """The size of unsent output above which the client must be checked and wait for the next turn.
+
+        It allows `CREDIT_BYTES` more per turn of the event loop, but stops just before the client's next
+        limit.
+        """
         if not session.out_bytes:
             return self.credit_bytes
         unsent = session.out_bytes

@@ -23,7 +23,8 @@ UNBLOCKED = "UNBLOCKED client unblocked via CLIENT UNBLOCK"
 def describe(session: Session, *running: bytes, shown_id: int = 0) -> bytes:
     """One line of CLIENT LIST. Ages are in seconds and sizes in bytes.
 
-    As in Redis, the `running` command still counts as part of the query buffer.
+    As in Redis, the `running` command still counts as part of the query buffer. Unless it is 0, `shown_id`
+    replaces the client's own ID.
     """
     steady_ms = session.keyspace.steady_ms
     in_multi = len(session.transaction.queued) if session.transaction is not None else -1

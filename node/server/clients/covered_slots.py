@@ -1,4 +1,8 @@
-"""For which slots a primary runs PLAIN-KEYS and PLAIN-FLUSH. See `plain/all_slots.py`."""
+"""For which slots a primary runs PLAIN-KEYS and PLAIN-FLUSH. See `plain/all_slots.py`.
+
+With these, a proxy runs a command such as KEYS or FLUSHDB exactly once for each slot, even if slots move.
+It asks again for the slots that a reply has not covered.
+"""
 
 from __future__ import annotations
 
@@ -10,7 +14,10 @@ from shoal.node.server.state.context import ServerContext
 
 
 def covered_slots(context: ServerContext, bitmap: bytes) -> int:
-    """Those of the wanted slots whose keys are all here. Raises CommandError if there is none."""
+    """Return the mask of the slots in `bitmap` whose keys are all here. Raises CommandError if it is empty.
+
+    A slot does not count while it is migrating, or paused for a change of its owner.
+    """
     if len(bitmap) != SLOT_BITMAP_BYTES or not (wanted := bitmap_to_bits(bitmap)):
         raise CommandError(SYNTAX_ERROR)
     assert context.cluster is not None

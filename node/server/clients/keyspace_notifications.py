@@ -111,6 +111,7 @@ class KeyspaceNotifier(KeyObserver):
         """
         if classes := classes_heard(kind, name):
             self._audience.update(dict.fromkeys(classes, change))
+            # The count is now 1 after the first name, or 0 after the last.
             if any(self._audience[letter] == max(change, 0) for letter in classes):
                 self.apply_config()
 
@@ -144,6 +145,7 @@ class KeyspaceNotifier(KeyObserver):
             is_heard &= event.change is Change.FIELDS_EXPIRED  # a write was published with WRITTEN
         elif not is_heard:
             return
+        # A key is hidden while it is here only as the copy of an atomic migration.
         if database.is_hidden(key) and self._context.gates.is_primary:
             return  # an import repeats writes that the source has already published
         if is_heard and "K" in self._classes:

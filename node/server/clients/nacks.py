@@ -36,6 +36,7 @@ _RETRYABLE = (b"MOVED ", b"ASK ", b"TRYAGAIN ", b"CLUSTERDOWN ", b"LOADING ", b"
 def refuse(context: ServerContext, session: Session, error: CommandError) -> Reply:
     """Return the reply to a command that has certainly not run: the error, or on a link maybe a NACK.
 
+    After a NACK, `session.divert` takes the link's commands in place of the dispatcher, and skips them.
     No handler may call this: the compiled dispatcher would go on with the rest of its batch.
     """
     if not session.is_link:
@@ -58,7 +59,7 @@ def may_hold(context: ServerContext, session: Session, name: str) -> bool:
         return True
     if context.gates.holds_migrate:  # it would lose its turn between two MIGRATEs
         return True
-    # Such a link has one client, and ends with it.
+    # A link that watches, tracks, subscribes or blocks has one client, and ends with it.
     has_state = session.watched or session.watched_changed or session.tracker or session.subscriptions
     return bool(has_state or name in SUBSCRIPTIONS or session.blocked.on_timeout)
 

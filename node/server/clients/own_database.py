@@ -1,7 +1,9 @@
 """Keeps the commands of a link from a plain port in the link's database. Any other may be on another shard.
 
-This is a gate, so that a refused SELECT discards its transaction. After an error of the handler, the commands
-behind it would write to the wrong database.
+On such a link, a proxy forwards the commands of clients without cluster support.
+
+This is checked before a command runs or is queued, so that a refused SELECT discards its transaction. After
+an error of the handler, the commands behind it would write to the wrong database.
 """
 
 from __future__ import annotations

@@ -1,6 +1,7 @@
 """Commands that have not run, because their node has an outage. `cluster/outage.py` says when they try again.
 
-They wait as in a pause, except that a blocking command keeps its timeout.
+In an outage, a primary has not been replaced but cannot serve: in durable mode its replicas confirm no write,
+or a single shard is briefly down. The commands wait as in a pause, but a blocking one keeps its timeout.
 """
 
 from __future__ import annotations
@@ -27,6 +28,7 @@ class PostponedCommands:
         self.needs_retry = False
 
     def retry_soon(self) -> None:
+        """Have the server's job call `retry` in the next turn, if any command is waiting."""
         self.needs_retry = bool(self.sessions)
 
     def add(self, session: Session, argv: Arguments, timeout_ms: int | None) -> None:
@@ -56,6 +58,7 @@ class PostponedCommands:
                 blocked.on_timeout = partial(self._time_out, session, blocked.wait.timeout_reply)
 
     def _add_blocking(self, session: Session, argv: Arguments, deadline_ms: int | None, reply: Reply) -> None:
+        """Postpone a blocking command. It runs again on `retry`, or gets `reply` at its deadline."""
         on_timeout = partial(self._time_out, session, reply)
         self._blocked.block(session, Blocked(BlockReason.OUTAGE, deadline_ms, argv, on_timeout, argv))
 

@@ -89,7 +89,10 @@ class PubSub:
         self._channels_of_slot: dict[int, set[bytes]] = {}
         """The subscribed shard channels, by slot."""
         self._home_slots: dict[Session, int] = {}
-        """The subscribers in whole databases. All their shard channels belong to that slot."""
+        """The subscribers in databases that live on one shard, each with the slot that routes its database.
+
+        All their shard channels belong to that slot.
+        """
         self.on_audience: Callable[[Kind, bytes, int], None] = lambda kind, name, change: None
         """Gets 1 when a name that `_may_hear_server` has its first subscriber, and -1 after its last."""
         self.running: Session | None = None
@@ -195,6 +198,7 @@ class PubSub:
                 del self._channels_of_slot[slot]
 
     def _end_if_empty(self, session: Session) -> None:
+        """Take a client out of subscriber mode once it has no subscription left."""
         if session.subscriptions is not None and not any(session.subscriptions.names.values()):
             session.subscriptions = None
             self._home_slots.pop(session, None)

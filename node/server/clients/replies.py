@@ -69,5 +69,8 @@ class Replies:
 
 
 def _ends_caching(session: Session, entry: CommandEntry | None) -> bool:
-    """CLIENT CACHING lasts for the next command or the next transaction."""
+    """CLIENT CACHING lasts for the next command or the next transaction.
+
+    This returns whether it ends with this command. As in Redis, no subcommand of CLIENT ends it.
+    """
     return session.transaction is None and (entry is None or not entry.spec.name.startswith("CLIENT|"))

@@ -1,6 +1,7 @@
 # cython: annotation_typing=False
 """The part of `Tracking` that runs for each read and each write of a cached key. It is compiled.
 
+`Tracking` implements client-side caching (CLIENT TRACKING), and a `Tracker` is one client's options for it.
 The table maps each key to the IDs of the clients that have read it since it last changed. It has many parts,
 because resizing one dict of a million keys would stall all clients.
 """
@@ -147,11 +148,13 @@ class TrackedKeys:
         is_measured = self._client_eviction.limit
         for client in holders:
             tracker = self.trackers.get(client)
+            # The client has stopped tracking since its read, or has changed to BCAST.
             if tracker is None or tracker.prefixes is not None:
                 continue
             session = self._sessions[tracker]
             if session is writer and tracker.no_loop:
                 continue
+            # The shortcut does not count for `maxmemory-clients`, wait for a reply or follow a redirect.
             is_usual = not (is_measured or session is self.running or tracker.redirect)
             if not (is_usual and push_at_once(session, invalidation.push())):
                 self._send_or_hold(tracker, invalidation)

@@ -107,7 +107,10 @@ class Tracking(TrackedKeys, KeyObserver):
     # --- keys --------------------------------------------------------------------------------------
 
     def command_ran(self, tracker: Tracker, entry: CommandEntry, argv: Sequence[bytes]) -> None:
-        """Track the keys that a command of the client, or of its script, has read."""
+        """Track the keys that a command of the client, or of its script, has read.
+
+        EVAL_RO and FCALL_RO track nothing themselves: each command of their script is passed here.
+        """
         if not tracker.remembers or not entry.flag_bits & _READONLY:
             return
         if entry.script_at or entry.flag_bits & _PUBSUB:
