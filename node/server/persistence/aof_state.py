@@ -1,7 +1,7 @@
 """The server's side of the AOF: buffers each turn's writes and orders them before its other effects.
 
-The AOF gets the same bytes as the replicas (`node.replication.stream`). They collect in `pending`, and the
-turn ends in this order:
+The AOF gets the same bytes as the replicas (`node.replication.stream`). They collect in `pending`. A *turn*
+is one iteration of the event loop, and its *effects* are the I/O that it requests. It ends in this order:
 
 1. Append the turn's bytes in one write.
 2. Fsync, if `appendfsync` is `always`.
@@ -150,7 +150,11 @@ class AofState:
         return self.unwritten_bytes > 0 and self.appended - self.unwritten_bytes < position
 
     def append(self, operations: Operations, rendered: bytes) -> None:
-        """Buffer writes from a client or from the primary."""
+        """Buffer writes from a client or from the primary.
+
+        `operations` has the database and the bytes of each write, and `rendered` is their joined form. SELECT
+        is added where the database changes.
+        """
         if self.before_next_write:
             self.pending.append(self.before_next_write)
             self.before_next_write = b""

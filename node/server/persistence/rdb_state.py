@@ -93,7 +93,10 @@ class RdbState:
         self.saved_at = keyspace.steady_ms // 1000
 
     def is_due(self, rules: tuple[tuple[int, int], ...], changes: int, now: int) -> bool:
-        """Whether one of the save points, each given as (seconds, changes), is reached."""
+        """Whether one of the save points, each given as (seconds, changes), is reached.
+
+        `changes` is the keyspace's running total, and `now` is in seconds of the steady clock.
+        """
         unsaved = changes - self.changes_saved
         waited = now - self.saved_at
         return any(unsaved >= at_least and waited >= seconds for seconds, at_least in rules)

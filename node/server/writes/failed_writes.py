@@ -34,14 +34,21 @@ _store_of = attrgetter("store")
 
 
 def is_fatal(entry: CommandEntry, error: Exception) -> bool:
-    """Whether an exception from a command's handler must stop the node."""
+    """Whether an exception from a command's handler must stop the node.
+
+    A lack of memory or a failed observer, such as an index, always does. So does a bug in a built-in write.
+    """
     if type(error) in (MemoryError, ObserverError):  # Lua raises a subclass of MemoryError at its own limit
         return True
     return entry.changes_data and not isinstance(error, CommandError) and entry.spec.plug_in is None
 
 
 class ChangingKeys:
-    """A dummy snapshot. While it is registered, each write announces its key before it begins."""
+    """A dummy snapshot. While it is registered, each write announces its key before it begins.
+
+    A real snapshot would save the key's old value then, in `write_early`. This one only has the key listed in
+    `Keyspace.changing_keys`.
+    """
 
     total = keys_written = copied = 0
 

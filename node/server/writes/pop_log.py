@@ -49,6 +49,7 @@ def leave_pops_to_python(table: CommandTable) -> None:
 
 
 def _command(argument: bytes) -> bytes:
+    """Wrap a record or a receipt in the command that carries it."""
     return encode_command((b"REPLCONF", b"GETACK", argument))
 
 

@@ -53,7 +53,7 @@ class Propagation(KeyObserver):
         self.catch_up: Callable[[], None] | None = None
         """Set while the runtime sends finished writes by itself. It counts them before others may follow."""
         self.export: Callable[[int, Sequence[bytes]], None] | None = None
-        """While slots are being exported, gets the database and the arguments of each write that may move."""
+        """While a migration exports slots, gets the database and arguments of each write that may move."""
 
     @property
     def is_wanted(self) -> bool:
@@ -69,9 +69,14 @@ class Propagation(KeyObserver):
             self.unit.append((database, targets, argv))
 
     def record(self, session: Session, argv: Sequence[bytes]) -> None:
-        """Add the command that just ran, or what it asked to propagate instead."""
+        """Add the command that just ran, or what it asked to propagate instead.
+
+        `session.propagated` is None for the command as it was sent, and otherwise a list of commands.
+        `AS_TYPED` marks a command that has changed no data, but is for the replicas all the same.
+        """
         propagated = session.propagated
         session.propagated = None
+        # A replica passes on its primary's bytes unchanged, so only its AOF needs a replayed command.
         if not self._aof.is_recording and (session.is_replay or not self.is_wanted):
             return
         if propagated is not AS_TYPED:
@@ -92,6 +97,7 @@ class Propagation(KeyObserver):
             self.add(event.database.index, (name, event.key, *event.fields))
 
     def wants_expired_keys(self) -> bool:
+        """Whether `key_changed` needs each expired key. If no observer does, keys expire in bulk."""
         return self.is_wanted
 
     def record_deletions(self, database: int, keys: Sequence[bytes]) -> None:
@@ -100,7 +106,10 @@ class Propagation(KeyObserver):
             self.add(database, (b"DEL", key))
 
     def take_unit(self) -> list[tuple[Route, bytes]]:
-        """Remove the running command's writes, and send those before them."""
+        """Remove the running command's writes, and send those before them.
+
+        Returns each write with its route. A suspended script keeps them until it ends.
+        """
         self.flush()
         taken = list(zip(self.unit, self.writes, strict=True))
         self.unit.clear()
@@ -146,7 +155,7 @@ class Propagation(KeyObserver):
             session.write_offset = self.stream.history.offset
 
     def propagate_each(self) -> None:
-        """Send the recorded changes as separate commands."""
+        """Send the recorded changes as separate commands, without MULTI and EXEC."""
         if self.unit:
             self._send(render_each)
 

@@ -81,4 +81,5 @@ def is_unsupported_in_script(entry: CommandEntry | None, error: CommandError) ->
 
 
 def _affects_data(entry: CommandEntry) -> bool:
+    """Whether the command writes, runs a script, or decides where later writes go."""
     return entry.is_write or bool(entry.script_at) or entry.spec.name in _DIRECT_LATER_WRITES

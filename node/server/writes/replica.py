@@ -45,12 +45,14 @@ class Replica:
         self.expected_shard = ""
         """The IDs of the cluster node that it means to follow and of its shard, if it sent them."""
         self.timeline = Timeline()
+        """The age of its data, if it sent that. See `replication/stamps.py`."""
         self.ancestry = b""
         """The replication histories that its data stems from, encoded as it sent them."""
         self.reads_fork = False
         """Whether +CONTINUE with a new replication ID may name the last offset of the former one."""
         self.cluster_databases = 1
         self.has_whole_databases = self.reads_own_data = False
+        """Whether it supports databases that live on one shard each, and keeps their search indexes."""
         self.term: Term | None = None
         """The term that it has promised, if it is in durable mode."""
         self.knows_end_mark = False
@@ -65,6 +67,7 @@ class Replica:
         """Whether it reads Redis 8's RDB format despite announcing a Valkey version."""
         self.reads_redis_8_8 = False
         self.reads_both_listpacks = False
+        """Whether it reads the listpacks of streams both with and without padding."""
         self.speaks_psync = True
         """False if it has sent the old SYNC."""
         self.wants_snapshot_only = False
@@ -110,6 +113,7 @@ class Replica:
 
     @property
     def reported_state(self) -> str:
+        """The state for INFO. AWAITING_ACK is shown as `send_bulk`, because Redis has no such name."""
         return ReplicaState.SYNCING.value if self.state is ReplicaState.AWAITING_ACK else self.state.value
 
     @property
@@ -123,7 +127,7 @@ class Replica:
 
     @property
     def loses_own_data(self) -> bool:
-        """Whether it is an older cluster node, which would drop the search indexes of whole databases."""
+        """Whether it is an older cluster node, which would drop the search indexes of databases above 0."""
         return bool(self.expected_primary) and not self.reads_own_data
 
     @property
@@ -171,7 +175,11 @@ class Replica:
         self._last_unsent = unsent
 
     def exceeds(self, limit: BufferLimit, backlog_size: int, offset: int, steady_ms: int) -> bool:
-        """Whether its unsent data, backlog included, exceeds the limit and also the backlog's size."""
+        """Whether its unsent data, backlog included, exceeds the limit and also the backlog's size.
+
+        `limit` is the replicas' `client-output-buffer-limit`, and `offset` is the primary's. This also starts
+        or resets the timer of the soft limit.
+        """
         waiting = self.session.out_bytes
         if self.next_offset is not None:
             waiting += offset + 1 - self.next_offset

@@ -2,6 +2,9 @@
 
 On a primary, `append` receives each write in the turn in which it happens. A replica calls `forward` with its
 primary's bytes, unchanged, so an offset means the same bytes on every node of a chain.
+
+The *history* is the replication ID, the offset and the backlog. In durable mode, a *marker* in the stream
+numbers the writes before it, and their replies wait until replicas have confirmed it.
 """
 
 from __future__ import annotations
@@ -75,7 +78,11 @@ class ReplicationStream:
         return self._selector.database if self.primary_database is None else self.primary_database()
 
     def append(self, operations: Operations, rendered: bytes) -> None:
-        """Append writes of this node. Requires `is_recording`."""
+        """Append writes of this node. Requires `is_recording`.
+
+        `operations` has the database and the bytes of each write, and `rendered` is their joined form. SELECT
+        is added where the database changes.
+        """
         if len(operations) > 1 or operations[0][0] != self._selector.database:
             rendered = self._selector.take(operations, rendered)
         self.forward(rendered)
@@ -112,12 +119,14 @@ class ReplicationStream:
         self.history.shift(replid)
 
     def keep_backlog(self) -> None:
+        """Create the backlog unless there is one. Without it, a primary's writes advance no offset."""
         self.history.keep_backlog(self._context.config.repl_backlog_size)
 
     def _new_replid(self) -> str:
         return self._context.rng.randbytes(20).hex()
 
     def _backlog_changed(self) -> None:
+        """Note whether there is a backlog, because that decides whether commands record their writes."""
         self._context.gates.has_backlog = self.history.backlog is not None
 
     def resize_backlog(self) -> None:
@@ -136,6 +145,7 @@ class ReplicationStream:
     def put_online(self, replica: Replica, next_offset: int) -> None:
         """Start streaming to a replica that has everything before `next_offset`."""
         replica.state = ReplicaState.ONLINE
+        # Only a replica in durable mode has a term. It needs a full marker that it can confirm.
         if replica.term is not None:
             self.needs_marker = self.has_new_replica = True
         replica.last_catch_up_offset = self.history.offset
