@@ -1,4 +1,8 @@
-"""Decides whether a command's reply must wait until a write quorum has confirmed the writes before it."""
+"""Decides whether a command's reply must wait until a write quorum has confirmed the writes before it.
+
+In durable mode, a reply must not show data that a failover could lose. A client's output waits unless it has
+`skips_confirmation`. A `durability_problem` says why this node's data may be stale or unconfirmed.
+"""
 
 from __future__ import annotations
 

@@ -7,6 +7,10 @@ The *members* are the shard's nodes that count for quorums, like a Raft configur
 A *write quorum* is the primary and `cluster-durable-replicas` other members. A *takeover quorum* elects the
 leader of a term, and overlaps with every write quorum. A node that lacks the marker in the cluster's fencing
 table may not lead.
+
+As in Raft, a *term* is a period with one leader. The *fencing table* is a record, kept by a quorum of the
+cluster's voters, of the marker that a shard's next leader must have. The *holders* of a marker are the nodes
+that have applied it, and `Members.copies` is the size of a write quorum.
 """
 
 from __future__ import annotations
@@ -188,7 +192,7 @@ class Confirmations(Tally):
         """The first marker with the current term and members, once it has as many copies as a write needs.
 
         The fencing table fences every node that lacks it. So other replicas count only in place of members
-        that have failed or stalled.
+        that have failed or stalled. Returns None while it lacks copies, and once it has been reported.
         """
         marker = self._marker
         nodes = self._view.nodes
@@ -283,5 +287,6 @@ class Confirmations(Tally):
                 ids -= self._stalled  # a takeover quorum would otherwise need one of them
                 ids &= nodes.keys()  # we cannot detach a member that was lost before we could meet it
         failed = sorted(node for node in ids - working if node in nodes and nodes[node].fail)
+        # With more than `2 * copies - 1` members, a takeover would need more nodes than a write.
         surplus = max(len(ids) - (2 * self._quorum_size - 1), 0)
         return Members(frozenset(ids.difference(failed[:surplus])), self._quorum_size)

@@ -3,6 +3,10 @@
 A primary appends a marker to the replication stream, which numbers the turn's writes. It holds their replies
 until a write quorum has confirmed that marker. It also reviews which nodes are members of its quorums, and
 sets the gates that delay or refuse commands while nothing can be confirmed.
+
+The *gates* are the flags that the checks before each command read. A *quick turn* is one that the compiled
+event loop completes without Python's bookkeeping, and any other is a *full turn*. `TermState` is this node's
+part in electing the shard's leader for a term, as in Raft.
 """
 
 from __future__ import annotations
@@ -270,7 +274,8 @@ class DurableMode:
     def acknowledge(self, replica: Replica, sequence: int) -> None:
         """Count a replica's REPLCONF ACK for the marker with this sequence number.
 
-        None counts while our boot note is wrong. The marker that our AOF has failed to take was already on
+        The boot note is a file that vouches for our AOF after a restart (`runtime/disk/boot_note.py`).
+        No ACK counts while that note is wrong. The marker that our AOF has failed to take was already on
         its way, and we count as one of its holders. The replica repeats its acknowledgment every second.
         """
         if self.confirmations is not None and not self._replication.markers.has_wrong_note:

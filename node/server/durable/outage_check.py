@@ -66,7 +66,10 @@ def _is_pop(entry: CommandEntry) -> bool:
 
 
 def timeout_of(entry: CommandEntry, argv: Arguments, now_ms: int) -> int | None:
-    """The timeout of a blocking command in milliseconds, or None. Raises CommandError if it is invalid."""
+    """The timeout of a blocking command in milliseconds, or None. Raises CommandError if it is invalid.
+
+    The result is 0 for a command that blocks for ever, and None for one that does not block.
+    """
     spec = entry.spec
     if Flag.BLOCKING not in spec.flags:
         return None

@@ -39,7 +39,7 @@ class Tally:
         """Sequence numbers, each with the time when it was first needed."""
 
     def count_direct(self) -> None:
-        """Record that the runtime has sent the next marker by itself, with the last term and members."""
+        """Record that the compiled event loop has sent the next marker, with the last term and members."""
         last = self._marker
         assert last is not None
         self._stream.marker = Tally._next_marker(self, last.term, last.shard, last.members)

@@ -1,4 +1,7 @@
-"""Applies the primary's replication stream on a replica, and forwards the applied bytes unchanged."""
+"""Applies the primary's replication stream on a replica, and forwards the applied bytes unchanged.
+
+A long script is *suspended*, so that the node can answer in between. The commands after it wait for its end.
+"""
 
 from __future__ import annotations
 
@@ -26,7 +29,11 @@ _MAX_CHECKED_BYTES = 1 << 20
 
 
 class LinkControl(Protocol):
-    """The part of `PrimaryLink` that the applier uses."""
+    """The part of `PrimaryLink` that the applier uses.
+
+    `drop` and `force_full_sync` reconnect. `script_ended` does so if that had to wait for a suspended script.
+    `answer` acknowledges a REPLCONF GETACK with this argument.
+    """
 
     host: str
     port: int
@@ -97,7 +104,11 @@ class ReplicationApplier:
         return False
 
     def _run_in_place(self, data: bytes, begun: Applied | None) -> bool:
-        """Run the leading commands that need not be parsed first. Returns False if replication stops."""
+        """Run the leading commands that need not be parsed first. Returns False if replication stops.
+
+        Compiled code runs them straight from `data`. The cursor's `position` is the end of what has run, and
+        `committed` is the end of what has fully taken effect.
+        """
         cursor = self.cursor
         while (start := cursor.position) < len(data):
             applied = begun or self._replay.apply_in_place(cursor.session, data, start)

@@ -59,7 +59,10 @@ def snapshot_fields(context: ServerContext, stream: ReplicationStream) -> dict[b
 
 
 def parse_published_handoffs(fields: Mapping[bytes, bytes]) -> bytes:
-    """Return the records of slot migrations that a replica has at the snapshot's offset."""
+    """Return the records of slot migrations that a replica has at the snapshot's offset.
+
+    They are in a field of their own only if they differ from the node's current records.
+    """
     return fields.get(PUBLISHED_HANDOFFS_FIELD, fields.get(HANDOFFS_FIELD, b""))
 
 

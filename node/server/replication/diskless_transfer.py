@@ -114,7 +114,11 @@ class DisklessTransfer:
         return all(replica.has_room for replica in self.replicas)
 
     def advance(self, steady_ms: int, budget: int, key_delay_us: int) -> bool:
-        """Encode and send the next part if all replicas have room. Returns True after the last part."""
+        """Encode and send the next part if all replicas have room. Returns True after the last part.
+
+        `budget` is about the number of bytes to encode, and `key_delay_us` is `rdb-key-save-delay`. A key is
+        *written early* if a command is about to change it before the snapshot has reached it.
+        """
         if not self.can_advance:
             self._encode(0)  # only collect the keys that were written early
             return False

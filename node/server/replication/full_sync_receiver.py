@@ -70,6 +70,7 @@ class FullSyncReceiver:
         """Restrict clients during the load, but only with `repl-diskless-load swapdb`.
 
         With it, the old dataset is served only if it has the same replication ID, and the role cannot change.
+        Otherwise clients get LOADING. The gates are the checks that each command passes.
         """
         gates = self._context.gates
         if self._context.config.repl_diskless_load != "swapdb" or gates.loading:
@@ -85,7 +86,10 @@ class FullSyncReceiver:
         return Snapshot(self._replid, self._offset, self.loader.auxiliary)
 
     def must_wait(self) -> bool:
-        """Whether the old dataset must be saved aside before `install`. If so, this starts that save."""
+        """Whether the old dataset must be saved aside before `install`. If so, this starts that save.
+
+        That is so if the snapshot is of an unrelated or older dataset, and ours may be the last copy.
+        """
         return self.loader.reader.finished and self._last_copy.holds_back(self._snapshot, len(self._keyspace))
 
     def install(self) -> int:
@@ -103,6 +107,7 @@ class FullSyncReceiver:
             raise RdbError(f"the primary writes to database {index}, which this server lacks")
         self._open_gates()
         self._last_copy.report_loss(self._snapshot)
+        # Our own replicas have the old dataset, and must sync again.
         self._psync_server.disconnect_replicas()
         context.keyspace.adopt(self._keyspace)
         self._keyspace.close()

@@ -109,7 +109,10 @@ class FullSyncSender:
         return not replica.reads_redis_8 and not replica.needs_valkey_form
 
     def tick(self, steady_ms: int) -> None:
-        """Limit the copies, start the snapshots that are due, and send keep-alives to waiting replicas."""
+        """Limit the copies, start the snapshots that are due, and send keep-alives to waiting replicas.
+
+        The copies are the encoded keys that a diskless transfer keeps in memory for a slow replica.
+        """
         if self.wants_save:
             self._context.effects.append(SaveForReplicas())
         for transfer in list(self.diskless):
@@ -179,7 +182,10 @@ class FullSyncSender:
         )
 
     def _is_needed_to_confirm(self, queue: list[Replica]) -> bool:
-        """Whether writes wait for one of these replicas, in durable mode."""
+        """Whether writes wait for one of these replicas, in durable mode.
+
+        There, a reply leaves only once replicas have its write. Only a replica with a `term` can confirm one.
+        """
         online = sum(replica.is_online and replica.term is not None for replica in self._stream.attached)
         is_short = online < self._context.config.cluster_durable_replicas
         is_short |= self._context.gates.cannot_confirm

@@ -17,6 +17,9 @@ The rule:
 - A node whose shard was drained in its absence also saves its keys before it deletes them, unless the
   drained primary had all its writes (see `shoal.cluster.slot_owners.drained_shards`).
 Why it ends: an operator makes room, or sets `replica-kept-copies` to 0.
+
+A shard is *drained* once its primary has given away all its slots and keys. A `Drain` is the cluster's record
+of that. A dataset's *ancestry* lists its replication IDs, and its *timeline* has the time of its last writes.
 """
 
 from __future__ import annotations
@@ -68,6 +71,7 @@ class LastCopy:
 
     @property
     def _is_cache(self) -> bool:
+        """Whether this node has no persistence, so that its keys may go if there is no place for a copy."""
         return not (self._context.config.save or self._context.config.appendonly)
 
     def holds_back(self, snapshot: Snapshot, keys: int) -> bool:

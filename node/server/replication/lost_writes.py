@@ -12,6 +12,11 @@ The rule:
 - In durable mode, only confirmed writes count. Any crash may leave others behind, which no client has seen.
 - A node whose shard was drained in its absence deletes its keys without a full sync. It reports their number
   unless the drained primary had all its writes.
+
+An *ancestry* has a *segment* for each replication ID under which a dataset was written. The *fork* is the
+newest segment that two datasets share: its index in ours, and their version of it. A segment's `tail` counts
+its last writes whose offsets are unknown.
+Reports also go into the cluster's *history*, a list of recent events. `History` is the replication history.
 """
 
 from __future__ import annotations
@@ -125,7 +130,11 @@ class LostWrites:
         return compare(ours, theirs, last_writes, self._positions.list_writes)
 
     def _report_without_fork(self, snapshot: Snapshot) -> None:
-        """Report a snapshot whose ancestry shares no replication ID with ours, as far as other signs tell."""
+        """Report a snapshot whose ancestry shares no replication ID with ours, as far as other signs tell.
+
+        Another initial ID means that the primary has begun a new dataset. Otherwise the timelines may show
+        that it has restarted from older files (see stamps.py).
+        """
         history = self._history
         initial_replid = parse_id(snapshot.auxiliary.get(INITIAL_REPLID, b""))
         if initial_replid not in ("", history.initial_replid, history.replid, history.second_replid):

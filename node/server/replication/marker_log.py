@@ -3,6 +3,10 @@
 A marker is a term and a sequence number, which a primary appends after its writes. A replica that confirms it
 has all those writes. It travels as the argument of REPLCONF GETACK, or as an auxiliary field. Other servers
 ignore both.
+
+As in Raft, a *term* is a period in which one node leads the shard. After a restart, a node must know whether
+its files have all that it has confirmed. Either of two records vouches for that: a *position* in nodes.conf,
+or the *boot note*, a file that is valid until the machine restarts (`runtime/disk/boot_note.py`).
 """
 
 from __future__ import annotations
@@ -56,6 +60,7 @@ class MarkerLog:
         self.has_wrong_note = False
         """Whether the boot note still vouches for an AOF that lacks a write. The runtime sets it."""
         self.has_stopped = False
+        """Whether the node is about to exit, so that nodes.conf gets its last marker."""
         self.noted: Marker | None = None
         """The marker in the boot note, if that is still valid at startup. The runtime sets it."""
 

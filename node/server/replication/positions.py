@@ -2,6 +2,7 @@
 
 The ancestry is a list of *segments*, one for each replication ID under which the dataset was written. The
 newest one is the *tip*. A segment's *tail* is the number of its last writes whose offsets are unknown.
+A segment's `end` is its last offset, and `written` the offset after its last write: a PING moves only `end`.
 A *fork* is the offset at which one ID ends and the next begins. In durable mode, a segment also has the term
 and the sequence number of its last writes, its *marker*.
 
@@ -189,7 +190,11 @@ class Positions:
             self._sample()
 
     def _branch(self, replid: str, keeps_backlog: bool) -> None:
-        """End the current segment, because this node goes on under an ID of its own."""
+        """End the current segment, because this node goes on under an ID of its own.
+
+        `keeps_backlog` says whether the backlog survives, so that the writes of earlier IDs can still be
+        read.
+        """
         self._close(self.current(), replid)
         self._last_writes = self._list_last_writes(self._ancestors[-1]) or self._last_writes
         if not keeps_backlog:
@@ -254,6 +259,10 @@ class Positions:
 
     @property
     def _is_serving(self) -> bool:
+        """Whether this is a primary of a working cluster, whose changes may thus be clients' writes.
+
+        It is not if it only keeps the keys of a shard that has lost its last slot.
+        """
         cluster = self._context.cluster
         if cluster is None:
             return False
@@ -308,7 +317,11 @@ class Positions:
         return format_segments(segments) + b"/" + format_last_writes(last_writes)
 
     def compare_with(self, replica_id: str, offer: bytes, replid: str, offset: int) -> None:
-        """Note whether a replica's `offer` is ahead of our dataset. Without one, its position decides."""
+        """Note whether a replica's `offer` is ahead of our dataset. Without one, its position decides.
+
+        A primary that may have restarted with less data asks this, because it must not overwrite a newer
+        copy.
+        """
         ancestry, _, last_writes = offer.partition(b"/")
         theirs = parse_segments(ancestry) or [Segment(replid, offset, written=offset)]
         self._is_behind[replica_id] = is_behind(self.segments(), theirs, parse_last_writes(last_writes))

@@ -1,6 +1,7 @@
 """A replica's link to its primary: connects, routes the input, acknowledges and reconnects.
 
 A snapshot goes to `full_sync_receiver.py`, and the replication stream to `applier.py`.
+*Keeping* is saving the old dataset to a file before a full sync deletes it (`last_copy.py`).
 The handshake offers the age of our data, its *stamp* (`stamps.py`). In durable mode, each acknowledgment
 confirms the last *marker*, the sequence number that the primary has given to its writes (`marker_log.py`).
 """
@@ -175,7 +176,10 @@ class PrimaryLink:
         self._context.effects.append(OpenPrimaryLink(self.link_id, self.host, self.port, delay_ms))
 
     def opened(self) -> None:
-        """Start the handshake."""
+        """Start the handshake.
+
+        After a write of the primary has failed here (`has_diverged`), it asks for a full sync.
+        """
         config = self._context.config
         history = self._stream.history
         self._last_input_ms = self._context.keyspace.steady_ms
@@ -359,7 +363,11 @@ class PrimaryLink:
             self.incoming = None
 
     def keep_promise(self) -> None:
-        """Reconnect if this node has promised a new term. The primary may not be its leader."""
+        """Reconnect if this node has promised a new term. The primary may not be its leader.
+
+        In durable mode, a node promises to confirm no write of an earlier term, as a voter does in Raft. Each
+        connection serves the one term that its handshake has named.
+        """
         if self._term != self._markers.promised and not self._retries_after_script:
             self._retry_ms = FIRST_RETRY_MS
             self._context.effects.append(ClosePrimaryLink(self.link_id))
@@ -451,7 +459,11 @@ class PrimaryLink:
                     self.drop(reason)
 
     def _begin_partial_resync(self, replid: str | None, fork: int | None) -> None:
-        """Continue at the current offset, possibly under the ID of a newly promoted primary."""
+        """Continue at the current offset, possibly under the ID of a newly promoted primary.
+
+        `replid` is None if +CONTINUE names no ID. `fork` is the last offset of the former ID, if it names
+        that.
+        """
         self._failover.agreed()
         history = self._stream.history
         self._context.log(Level.NOTICE, "Successful partial resynchronization with master.")

@@ -1,5 +1,6 @@
 """Records in the data files where the dataset comes from: its shard and its initial replication ID.
 
+The initial ID is the one with which the dataset began, empty. Copies that share it are related.
 In an RDB header, both are auxiliary fields. Among the commands of an AOF, each is an argument of REPLCONF
 GETACK. Other servers ignore both forms. `shoal.cluster.failover.shard_data` and `last_copy.py` use them.
 """
@@ -20,7 +21,11 @@ INITIAL_REPLID = b"shoal-initial-repl-id"
 
 
 def provenance_fields(context: ServerContext, history: History) -> dict[bytes, bytes]:
-    """Return the auxiliary fields with the dataset's shard, initial replication ID, timeline and ancestry."""
+    """Return the auxiliary fields with the dataset's shard, initial replication ID, timeline and ancestry.
+
+    The timeline has the time of its last writes (`stamps.py`), and the ancestry all its replication IDs
+    (`positions.py`).
+    """
     values = {
         SHARD: context.cluster.data_shard if context.cluster else "",
         INITIAL_REPLID: history.initial_replid,

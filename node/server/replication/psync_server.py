@@ -2,6 +2,10 @@
 
 A replica may report the age of its data as a *stamp*: a config epoch and a time (`stamps.py`). In durable
 mode, the stream has *markers*, which number the writes of a term (`marker_log.py`).
+
+As in Raft, a *term* is a period with one leader. A *member* is a node of this cluster, and must have proved
+the `cluster-secret`. A primary `refuses_psync` after a restart that may have lost data, while a replica may
+take over.
 """
 
 from __future__ import annotations
@@ -32,6 +36,7 @@ if TYPE_CHECKING:
 
 
 def _has_address_of(replica: Replica, node: Node) -> bool:
+    """Whether a replica has this cluster node's address, which identifies one that sends no node ID."""
     return replica.port != 0 and node.ip == replica.host and replica.port in (node.tcp_port, node.tls_port)
 
 
@@ -78,7 +83,7 @@ class PsyncServer:
         history = self._stream.history
         self._compare_with(replica, replid, offset - 1)
         self._check_can_serve(replica)
-        self._stamps.advance()  # a snapshot needs the gap
+        self._stamps.advance()  # a snapshot must show it if this node has gone on from older files
         if history.continues(replid, offset):
             reply = b"+CONTINUE %b" % history.replid.encode() if replica.knows_second_id else b"+CONTINUE"
             if replica.reads_fork and replica.knows_second_id and replid != history.replid:
@@ -220,6 +225,7 @@ class PsyncServer:
         keyspace = self._context.keyspace
         replica.session.is_replica_link = True
         replica.last_seen_ms = keyspace.steady_ms
+        # Redis and Valkey encode expiring hash fields differently, so RESTORE of those is sent as commands.
         if not replica.reads_redis_8:
             keyspace.restores_as_commands = True
         self._disconnect_earlier_links(replica)
@@ -268,6 +274,7 @@ class PsyncServer:
 
     @property
     def _sends_markers(self) -> bool:
+        """Whether durable mode is on. Its markers need the backlog even while no replica is attached."""
         return self._context.cluster is not None and self._context.cluster.is_durable
 
     def _enforce_limits(self, replica: Replica, steady_ms: int) -> None:

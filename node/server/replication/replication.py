@@ -158,7 +158,11 @@ class Replication:
         blocked_on_replicas.end_waits(self._blocked)
 
     def progress(self, primary: str | None = None) -> ReplicationProgress:
-        """Report the offset and the state of the primary link to the cluster. `primary` is a node id."""
+        """Report the offset and the state of the primary link to the cluster. `primary` is a node id.
+
+        `has_current_files` says whether the data files have all writes. A replica may not take over early
+        while it shuts down, or after it has discarded writes that it received.
+        """
         link = self.primary_link
         has_aof = self._context.config.appendonly
         if link is None:
@@ -247,7 +251,11 @@ class Replication:
                 self.stream.keep_backlog()  # or writes would not advance the offset
 
     def _matches(self, stop: CleanStop) -> bool:
-        """Whether the loaded files can be those of this stop: by their offset, or else by having keys."""
+        """Whether the loaded files can be those of this stop: by their offset, or else by having keys.
+
+        A clean stop records in nodes.conf its offset and whether there were keys. The latter is None if an
+        unfinished script may have changed that.
+        """
         if self._loaded_offset is not None:
             return self._loaded_offset == stop.offset
         had_keys = bool(len(self._context.keyspace) or self._rdb.keys_expired)
@@ -274,7 +282,11 @@ class Replication:
         context.log(Level.NOTICE, f"Connecting to MASTER {host}:{port}")
 
     def _is_obsolete(self, link: PrimaryLink) -> bool:
-        """Whether the link has synced before its primary changed shards. It must not vouch for our data."""
+        """Whether the link has synced before its primary changed shards. It must not vouch for our data.
+
+        `awaits_copy` is set when this node changes shards, until it has synced. A link that has synced before
+        would make the cluster take the old dataset for the new shard's.
+        """
         cluster = self._context.cluster
         return cluster is not None and cluster.view.awaits_copy and link.last_seen_ms is not None
 

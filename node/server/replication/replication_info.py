@@ -38,7 +38,10 @@ def replication_lines(context: ServerContext, replication: Replication) -> str:
 
 
 def _loss_lines(context: ServerContext, replication: Replication) -> str:
-    """Shoal's own fields, which appear once this node has discarded writes."""
+    """Shoal's own fields, which appear once this node has discarded writes.
+
+    A full sync does that if the new primary lacks some of our writes (`lost_writes.py`).
+    """
     report = replication.lost_writes.last_report
     if report is None:
         return ""

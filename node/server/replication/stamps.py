@@ -15,6 +15,9 @@ The rule, with a layout or in durable mode:
 
 Elsewhere, files that are put into a primary's folder replace the shard's data, as in Redis. Stamps travel
 like the values of provenance.py.
+
+A *layout* is the directive `cluster-layout`, with which a cluster manages its shards by itself. In durable
+mode, a *marker* numbers the writes before it, and is *confirmed* once enough replicas have it.
 """
 
 from __future__ import annotations
@@ -59,6 +62,7 @@ class Stamps:
         self._is_from_files = self._history.timeline.stamp is not None
 
     def synced(self) -> None:
+        """Note that this replica has its primary's data, so that its own files no longer matter."""
         self._is_from_files = self._is_ahead_of_primary = False
 
     def sync_refused(self, reason: str) -> None:
@@ -92,6 +96,7 @@ class Stamps:
 
     @property
     def _changes(self) -> int:
+        """The keyspace's count of changes, without those of shared functions, which any successor gets."""
         return self._context.keyspace.changes - self._stream.shared_changes
 
     @property
