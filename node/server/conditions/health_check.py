@@ -101,6 +101,7 @@ def unsaved(server: ServerParts) -> HealthChanged:
 def overdue_handoff(server: ServerParts) -> HealthChanged:
     """Rate a node whose migration has paused slots for too long.
 
+    The *grant* is the source's permission to take the slots.
     Only the target can tell whether it took them. A source that gets no answer hands over, because its
     replica may reach the target. That successor has sent no grant, so it stays even if it fares no better.
     """
@@ -117,6 +118,7 @@ def catching_up(server: ServerParts) -> HealthChanged:
 def without_replicas(server: ServerParts) -> HealthChanged:
     """Rate a durable primary as cut off if no replica is linked, although enough run to replace it.
 
+    In durable mode, a primary's writes wait for replicas, and it must first win a term, as in Raft.
     One without a term refuses the links itself. As a broken node, it would veto the recovery that it needs.
     """
     assert server.cluster is not None

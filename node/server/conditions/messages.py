@@ -3,6 +3,9 @@
 Each is about a condition that keeps the node from full service. INFO, the log and the readiness probe report
 the active ones. A message is computed only while its row's `when` holds, and an empty one means that the
 condition is not active.
+
+In *durable mode*, a reply waits until replicas have confirmed its write. With `cluster-layout`, a cluster
+places its nodes by itself: a *spare* is an empty node that waits for a place, and a *witness* only votes.
 """
 
 from __future__ import annotations
@@ -242,6 +245,7 @@ def overdue_handoff(server: ServerParts) -> str:
 
 
 def stray_keys(server: ServerParts) -> str:
+    """Report a primary that has keys in slots of other shards, although no migration involves them."""
     has_strays = next(subjects.find_stray_slots(server), None) is not None
     return "has keys of slots that other shards serve" if has_strays else ""
 
@@ -263,7 +267,11 @@ def open_election(server: ServerParts) -> str:
 
 @in_cluster
 def no_fencing_quorum(server: ServerParts, cluster: ClusterMode) -> str:
-    """Report that most acceptors of the fencing table are unreachable."""
+    """Report that most acceptors of the fencing table are unreachable.
+
+    That table records which nodes are too stale to take over or to claim slots. A quorum of its acceptors
+    must save each update.
+    """
     if cluster.machine.reaches_fencing_quorum:
         return ""
     return "reaches no quorum of the fencing table's keepers"

@@ -15,7 +15,11 @@ def awaited_members(server: ServerParts) -> frozenset[str]:
 
 
 def unreachable_acceptors(server: ServerParts) -> frozenset[str]:
-    """Return the acceptors of the fencing table that are failing or unknown."""
+    """Return the acceptors of the fencing table that are failing or unknown.
+
+    That table records which nodes are too stale to take over. A quorum of its acceptors must save each
+    update.
+    """
     assert server.cluster is not None
     view = server.cluster.view
     return view.fencing_table.acceptors.ids - {node.id for node in view.nodes.values() if node.is_working}
@@ -42,6 +46,7 @@ def possible_winners(server: ServerParts) -> list[str]:
 
 
 def stray_slots(server: ServerParts) -> int:
+    """Return the slots of `find_stray_slots` as a bit mask."""
     return bits_of(find_stray_slots(server))
 
 

@@ -58,13 +58,19 @@ class ActiveExpiry:
 
     @property
     def needs_ticks(self) -> bool:
-        """Whether there may be work that `latest_ms` does not see."""
+        """Whether there may be work that `latest_ms` does not see, so that an idle node must keep ticking.
+
+        `local_expiries` are the keys to which clients of a writable replica have given a TTL.
+        """
         keyspace = self._context.keyspace
         is_freeing = keyspace.discarded or keyspace.discarded_values
         return bool(is_freeing or keyspace.local_expiries) or len(self._watched) == MAX_WATCHED_DATABASES
 
     def latest_ms(self) -> int:
-        """When a cycle will find work. It asks the stores, so it also sees what quick turns have written."""
+        """Return when a cycle will find work, on the steady clock. An idle node may sleep until then.
+
+        It asks the stores, so it also sees what the compiled event loop has written.
+        """
         keyspace = self._context.keyspace
         first_ms = NEVER
         if self.next_ms != NOW and self.is_on and keyspace.deletes_expired:
@@ -92,6 +98,7 @@ class ActiveExpiry:
             keyspace.expire_local_keys(_batch_size(changes))
             self._propagation.propagate_each()
         for db in keyspace.databases:
+            # This index has the streams with idempotent producers, whose remembered message IDs expire too.
             if NewerStreams in db.indexes.by_factory and visit_due_streams(db, _batch_size(2 * changes)):
                 self.next_ms = NOW
         if not keyspace.deletes_expired:

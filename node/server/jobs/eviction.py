@@ -77,6 +77,7 @@ class Eviction:
         return NOW if is_tight or self.is_evicting else NEVER
 
     def latest_ms(self) -> int:
+        """NOW while eviction is unfinished. Otherwise NEVER, so that this job wakes no idle node."""
         return NOW if self.is_evicting else NEVER
 
     def admit_import(self) -> bool:
@@ -86,7 +87,11 @@ class Eviction:
         return not self.is_evicting
 
     def make_room(self) -> None:
-        """Evict as needed within the time limit, and update the gate. Called only while there is a limit."""
+        """Evict as needed within the time limit, and note whether commands that add data must get OOM.
+
+        They do if the data is still over the limit and nothing more can be evicted. This is called only while
+        there is a limit.
+        """
         self.is_evicting = is_out_of_memory = False
         if self._keyspace.is_over_limit and self._may_evict:
             if self._context.config.maxmemory_policy != "noeviction":
@@ -137,7 +142,8 @@ class Eviction:
     def _report_imports(self, handoffs: Iterable[Handoff]) -> None:
         """Warn that keys are evicted while slots are being imported.
 
-        Once for each import. No tool has warned of one that `cluster-layout` starts.
+        Each `Handoff` is an atomic slot migration, and each import is reported once. No tool has warned of
+        one that `cluster-layout` starts.
         """
         arriving = {each.name: each.slots for each in handoffs if each.stage is Stage.ARRIVING}
         for name in sorted(arriving.keys() - self._reported_imports):

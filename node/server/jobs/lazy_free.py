@@ -25,9 +25,11 @@ class LazyFree:
         if not keyspace.discarded and not values:
             self._key_count = None
             return False
+        # Whatever the time, free as much as the data has grown, or garbage could pile up.
         values.keep_up(keyspace.data_bytes)
         ends_ns = clock_ns() + SLICE_NS
         has_keys_left = self._free_keys(clock_ns, ends_ns)
+        # A value that a snapshot still holds must not be taken apart yet.
         values.resume(keyspace.held_values)
         while values.free_piece():
             if clock_ns() > ends_ns:

@@ -47,7 +47,11 @@ class MemoryUsage:
         return self.client_bytes() + self.job_bytes()
 
     def job_bytes(self) -> int:
-        """The memory for replication, the AOF, copies, remembered pops and the unfinished work of modules."""
+        """The memory for replication, the AOF, copies, remembered pops and the unfinished work of modules.
+
+        The copies are the keys that snapshots and migrations keep for a slow receiver. The pops are those of
+        `at-least-once-pops`.
+        """
         for_replicas = self.backlog_bytes
         for replica in self._replication.attached:
             if replica.is_online:
@@ -58,7 +62,10 @@ class MemoryUsage:
         return for_replicas + self._aof.unwritten_bytes + held
 
     def client_bytes(self) -> int:
-        """The memory of all clients but replicas."""
+        """The memory of all clients but replicas.
+
+        Only the clients that hold anything are measured, because there may be thousands of idle ones.
+        """
         active = self._context.active_clients.all()
         idle_bytes = SESSION_BYTES * (len(self._context.sessions) - len(active))
         return idle_bytes + sum([client_bytes(session) for session in active if not session.is_replica_link])

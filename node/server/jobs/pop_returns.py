@@ -1,7 +1,8 @@
 """Pushes the elements of abandoned pops back into their lists. See `writes/pop_log.py`.
 
-The push passes the same gates as a client's. So it waits while the node may not write, and a primary that has
-restarted pushes nothing before it knows that it still has its slots.
+With `at-least-once-pops`, a pop is *abandoned* if its client is gone and may not have got the reply.
+The push passes the same checks as a client's. So it waits while the node may not write, and a primary that
+has restarted pushes nothing before it knows that it still has its slots.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""Runs the jobs that are due, and tells the runtime when the next one is. `Server` has the list."""
+"""Runs the jobs that are due, and tells the runtime when the next one is. `Server` has the list.
+
+A *job* is background work, such as expiring keys. It runs at the start of a *turn* of the event loop.
+"""
 
 from __future__ import annotations
 
@@ -57,7 +60,10 @@ class Schedule:
         return has_run
 
     def next_ms(self, until_ms: int = NEVER) -> int:
-        """When a job needs a turn, or `until_ms` if that is earlier."""
+        """When a job needs a turn, or `until_ms` if that is earlier.
+
+        For a job with `latest_ms`, that is the later of its two times. One that must wait does not count.
+        """
         for ask, job in compress(self._waking_jobs, self._waking_work):
             if (due_ms := ask()) < until_ms:
                 latest_ms = due_ms if job.latest_ms is None else job.latest_ms()

@@ -1,4 +1,9 @@
-"""Runs long commands in steps, between the commands of other clients. See `Call.run_in_steps`."""
+"""Runs long commands in steps, between the commands of other clients. See `Call.run_in_steps`.
+
+`Steps` is a generator that yields between steps and returns the reply. A `Preparation` returns a function
+instead, which makes the command's write at once. Before that, it passes the *gates* again: the checks of
+`gate_table.py`. A *whole database* is one above 0 that lives on one shard, and migrates as a unit.
+"""
 
 from __future__ import annotations
 
@@ -36,7 +41,8 @@ class Paused(Blocked):
 def outlasts_input(session: Session) -> bool:
     """Whether a client's steps go on after its EOF. Only a query with nothing behind it is given up.
 
-    So is a migration: its source closes its connection to give up, and may then send a newer value.
+    So is a migration's command, which has the flag ASKING: its source closes its connection to give up, and
+    may then send a newer value.
     """
     entry = session.last_entry
     if not isinstance(session.blocked, Paused) or entry is None:

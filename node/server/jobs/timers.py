@@ -3,7 +3,7 @@
 The problem: a timer runs on every node, at any time. A direct write would change a replica, a slot that is
 being handed over, or a primary that is paused for a failover. That write would be lost.
 
-The rule: a timer writes with commands, which pass the same gates as a client's. Where a client would have to
+The rule: a timer writes with commands, which pass the same checks as a client's. Where a client would have to
 wait, the timer gets TRYAGAIN. A direct write stops the node, because the replicas would never learn of it.
 """
 
@@ -73,7 +73,11 @@ class Timers:
         self.next_ms = min(self._due_ms.values())
 
     def _are_all_resting(self) -> bool:
-        """Whether every timer waits for a type, and the node has no data that could wake one."""
+        """Whether every timer waits for a type, and the node has no data that could wake one.
+
+        A timer with `for_types` rests until there is a value of such a type, or a plug-in's data outside of
+        keys: `module_data` for the node, `own_data` for single databases.
+        """
         keyspace = self._keyspace
         if not self._all_await_types or keyspace.module_data or keyspace.own_data:
             return False

@@ -64,7 +64,10 @@ class ScriptCalls:
         self.running = run
 
     def publish(self) -> None:
-        """Call this before Python runs a command for a script, or any other client's."""
+        """Bring the server up to date with the commands that compiled code has run for the script.
+
+        Call this before Python runs a command for a script, or any other client's.
+        """
         if self.compiled is not None:
             self.compiled.publish()
 
@@ -130,11 +133,16 @@ class ScriptCalls:
         return reply
 
     def _note_replay_error(self, entry: CommandEntry | None, error: CommandError) -> None:
-        """Remember the first error of a replayed script that means a write which this node cannot make."""
+        """Remember the first error of a replayed script that means a write which this node cannot make.
+
+        A replayed script comes from the primary or the AOF. Skipping its write would make the datasets
+        differ.
+        """
         if self.unapplied is None and is_unsupported_in_script(entry, error):
             self.unapplied = error
 
     def _unknown_command(self, argv: Sequence[bytes]) -> str:
+        """Return the error for a failed lookup. A container without its subcommand has the wrong arity."""
         if len(argv) == 1 and argv[0].lower() in self._table.subcommands:
             return WRONG_ARITY
         return "ERR Unknown Redis command called from script"

@@ -1,5 +1,8 @@
 """The checks before a script starts, and before each of its commands.
 
+The checks are the *gates* of `gate_table.py`. One is *closed* while it applies, and its `script` column says
+what a script then gets.
+
 A *whole* database lives on one shard, the owner of its *home slot*. Scripts run there as on a standalone
 server.
 """
@@ -85,6 +88,7 @@ class ScriptChecks:
         return CommandError(str(gate.refusal if text is SAME else text).format(gates=self._gates))
 
     def check_emulated_options(self, run: ScriptRun, entry: CommandEntry, argv: Sequence[bytes]) -> None:
+        """Refuse an option that the server named by the directive `emulate` does not have."""
         assert self._gates.emulation is not None
         if run.caller.is_application:
             self._gates.emulation.check_options(entry.spec, Attempt(run.caller, argv, is_in_script=True))
@@ -93,9 +97,11 @@ class ScriptChecks:
         self._acl.check_in_script(run.caller, entry.spec, argv)
 
     def check_database(self, run: ScriptRun, entry: CommandEntry, argv: Sequence[bytes]) -> None:
+        """Keep a proxied client's script in its database, because any other may be on another shard."""
         check_stays_in(run.caller.db.index, entry, argv, is_nested=True)
 
     def show_to_interceptor(self, run: ScriptRun, entry: CommandEntry, argv: Sequence[bytes]) -> None:
+        """Let a test's fault injector record the command. See `faults/`."""
         assert self._gates.interceptor is not None
         self._gates.interceptor.called_by_script(run.caller, self._session, entry, list(argv))
 
@@ -173,7 +179,10 @@ def _key_pattern(entry: CommandEntry, argv: Sequence[bytes]) -> bytes:
 
 @cache
 def effective_flags(flags: Flag, declared: int) -> Flag:
-    """Adjust a command's flags by those that its script declares."""
+    """Adjust a command's flags by those that its script declares.
+
+    A script without a shebang is COMPATIBLE, and declares nothing. The checks then see EVAL's own flags.
+    """
     if declared & _COMPATIBLE:
         return flags
     flags &= ~(Flag.STALE | Flag.DENYOOM | Flag.WRITE | Flag.MAY_REPLICATE)

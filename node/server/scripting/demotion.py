@@ -1,11 +1,13 @@
 """What becomes of a suspended script when its primary is replaced.
 
+A long script is *suspended* now and then, so that the node can do other work (`suspension.py`).
+
 How it arises: a node serves the cluster bus while a script is suspended, so a replica can take over then.
 Why it matters: the script's writes are in the dataset, but not yet in the replication stream. If it ended
 after the primary has announced its final offset, its client would get a reply for writes that are lost. And
 as a replica, the node would keep those writes, because its offset does not show them.
 The rule:
-- The primary takes no part in a manual failover while a script has written and is within its allowance.
+- The primary takes no part in a manual failover while a script has written and is within its time limit.
 - Otherwise, a script that may write stands still while writes are paused for a failover. It goes on if that
   fails.
 - When the node becomes a replica, a script that has not written is killed.

@@ -67,6 +67,7 @@ class ScriptApi:
 
     @property
     def bridge(self) -> Bridge | None:
+        """On a compiled node, what runs a script's commands without Python objects."""
         return self._calls.compiled
 
     def may_run(self, args: Sequence[bytes]) -> bool | bytes:
@@ -97,6 +98,7 @@ class ScriptApi:
         elapsed_ms = (now_ns - run.started_ns) // 1_000_000
         if not threshold_ms or elapsed_ms < threshold_ms:
             return None
+        # Other clients are about to run, so the server must know what compiled code has done so far.
         self._calls.publish()
         if not run.is_busy:
             run.is_busy = True
@@ -132,6 +134,7 @@ class ScriptApi:
         return self._context.host.cpu_seconds()
 
     def random(self) -> int:
+        """Draw the next number for `math.random`, from the generator that Redis uses."""
         return self._random.next()
 
     def seed(self, seed: int) -> None:

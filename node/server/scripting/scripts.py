@@ -1,4 +1,8 @@
-"""Compiles, runs, debugs and kills scripts."""
+"""Compiles, runs, debugs and kills scripts.
+
+A script that exceeds `busy-reply-threshold` is *suspended* between slices, so that the node can answer BUSY
+(`suspension.py`). A *bounded* one is known to end quickly, and runs without that machinery.
+"""
 
 from __future__ import annotations
 
@@ -123,6 +127,8 @@ class Scripts:
 
         Raises the script's error. Returns NO_REPLY if the script is suspended.
         """
+        # In a cluster, the first key fixes the script's slot, unless its database has a home slot that routes
+        # all commands. Only a node that has all slots lets the declared keys span several.
         is_routed = self._context.cluster is not None and keys > 0 and caller.home_slot is None
         slot = key_slot(arguments[0]) if is_routed else None
         is_spanning = is_routed and self._context.gates.serves_any_slot and spans_slots(arguments[:keys])
@@ -201,7 +207,10 @@ class Scripts:
         return self.running if self.suspension.is_suspended else None
 
     def kill(self, *, function: bool) -> None:
-        """Kill the busy script, unless it has written."""
+        """Kill the busy script, unless it has written.
+
+        `function` is set for FUNCTION KILL. Each of the two commands kills only its own kind.
+        """
         run = self.busy
         if run is None:
             raise CommandError("NOTBUSY No scripts in execution right now.")
@@ -219,6 +228,7 @@ class Scripts:
 
     @property
     def has_unfinished_writes(self) -> bool:
+        """Whether a suspended script has written, or is part of a transaction that may write."""
         return self.busy is not None and demotion.cannot_be_undone(self.busy, self.suspension)
 
     def _busy_script_may_write(self) -> bool:

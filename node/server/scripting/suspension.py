@@ -134,6 +134,7 @@ class Suspension:
         self._began_ns = began_ns
         self._is_replaying = self._context.keyspace.is_replaying
         self._save_state()
+        # The command itself is never propagated. Its writes follow when it ends.
         session.propagated = []
         session.begin_suspension()
         self._context.gates.is_script_suspended = True
@@ -146,7 +147,10 @@ class Suspension:
     def adopt(
         self, session: Session, entry: CommandEntry, argv: Arguments, outcome: object, began_ns: int
     ) -> None:
-        """Suspend a script that compiled code has started in the worker, as the dispatcher would."""
+        """Suspend a script that compiled code has started in the worker, as the dispatcher would.
+
+        `outcome` is the worker's first result, which is `PAUSED`.
+        """
         reply = self._settle(session, outcome, began_ns)
         assert session.blocked is not None
         self._runner.after_call(session, entry, argv, self._context.keyspace.changes, began_ns)
@@ -168,7 +172,11 @@ class Suspension:
         self._is_waiting = False
 
     def resume(self) -> None:
-        """Run the suspended command until it pauses again or finishes."""
+        """Run the suspended command until it pauses again or finishes.
+
+        Meanwhile the clock shows the time at which it began, so that no key expires under it. Other unsent
+        writes are set aside, so that they are not taken for its own.
+        """
         worker = self._worker
         session = self._session
         assert worker is not None and session is not None
