@@ -1,5 +1,8 @@
 """Tells from a command's reply whether it has handed out a queued message, or acknowledged one.
 
+A POP leaves the message only in the reply. After a CLAIM, the server still has it, in another list or as a
+pending entry. An ACKNOWLEDGMENT removes it for good.
+
 The state of the keys before the command cannot tell: a blocking pop usually finds its list empty.
 """
 

@@ -1,7 +1,10 @@
 """Sees each command of a test's clients, records it, and decides whether a fault fires.
 
-Its gate follows all that redirect or hold a command, so a fault hits a command that was about to run.
-A plain client meets it on its proxy node.
+Its check follows all that redirect or hold a command, so a fault hits a command that was about to run.
+A client without cluster support meets it on the node that is its proxy.
+
+The *owner* is the test process that has started this embedded node. A command is *exposed* to a kind of fault
+if that would make a difference to it (`kinds.py`). Its *delivery* is what it has done to a queued message.
 """
 
 from __future__ import annotations
@@ -132,7 +135,10 @@ class Faults:
         return fault is not None and KINDS[fault.kind].inject(state, fault, command)
 
     def _lasting_fault(self, command: Command, exposed_to: list[str]) -> Fault | None:
-        """Return a fault that has fired earlier and also affects this command."""
+        """Return a fault that has fired earlier and also affects this command.
+
+        That is an outage, in which the retries of one command fail, or a demotion, which refuses writes.
+        """
         outage = self._state.outage
         if outage is not None and outage.retries_left > 0 and outage.argv == command.argv:
             return outage.fault

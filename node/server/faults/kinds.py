@@ -1,5 +1,8 @@
 """The kinds of fault. Each is a row of `KINDS`: which commands are exposed to it, and how it is injected.
 
+An `inject` function returns whether the command must not run now. A *plain* client has no cluster support,
+and this node is its proxy. A session's `divert` gets its commands in place of the dispatcher.
+
 `cli/exploring/kinds.py` decides where to try a kind, and judges the application's response.
 """
 
@@ -207,6 +210,7 @@ def _drop_subscribers(state: FaultState, fault: Fault, command: Command) -> bool
 
 
 def _changes_data(command: Command) -> bool:
+    """Whether the command may write keys. These three may be propagated, but a replica runs them too."""
     return command.may_write and command.name not in ("PUBLISH", "SPUBLISH", "PFCOUNT")
 
 

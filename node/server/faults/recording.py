@@ -1,4 +1,7 @@
-"""Describes a command for the node's owner. `Received` in `cli/embedded/rules.py` explains the fields."""
+"""Describes a command for the test process that owns this embedded node.
+
+`Received` in `cli/embedded/rules.py` explains the fields.
+"""
 
 from __future__ import annotations
 

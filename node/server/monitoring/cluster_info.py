@@ -1,5 +1,6 @@
 """Makes the INFO of a cluster from that of its nodes.
 
+The proxy gives it to clients without cluster support, which take the cluster for one server.
 Numbers are added up unless they are named here. Only primaries count, because a replica repeats their keys
 and writes. But any node has clients.
 """
@@ -33,15 +34,17 @@ _PERCENTAGES = {
 
 
 def needs_all_nodes(wanted: Sequence[str]) -> bool:
+    """Whether INFO with these arguments includes a section that is summed over the nodes."""
     return not wanted or any(word.lower() in (*SUMMED, "default", "all", "everything") for word in wanted)
 
 
 def incomplete_section(nodes: int, slots: int) -> str:
+    """Return the section that says how many nodes, and how many slots, the figures leave out."""
     return f"{INCOMPLETE}\r\nmissing_nodes:{nodes}\r\nmissing_slots:{slots}\r\n"
 
 
 def sections_of(text: str) -> dict[str, str]:
-    """By title. Each has its title, and ends with a line break."""
+    """Split INFO into its sections, by title. Each has its title, and ends with a line break."""
     parts = filter(None, text.removesuffix("\r\n").split("\r\n\r\n"))
     return {part.partition("\r\n")[0]: part + "\r\n" for part in parts}
 

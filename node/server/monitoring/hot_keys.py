@@ -1,4 +1,8 @@
-"""The two ways to find hot keys: Valkey's access rates, and Redis's profile of time and bytes."""
+"""The two ways to find hot keys: Valkey's access rates, and Redis's profile of time and bytes.
+
+A *tick* comes up to ten times a second. If one has too many samples, they are *thinned*: fewer are taken, and
+each has a greater weight.
+"""
 
 from __future__ import annotations
 
@@ -38,6 +42,7 @@ class KeyRates:
         self.reset()
 
     def reset(self) -> None:
+        """Discard the counts and the last window's result, and begin a new window."""
         self.hottest: list[tuple[bytes, int, int]] = []
         """Key, database and accesses per second."""
         self.last_samples = self.last_duration_ms = 0

@@ -48,11 +48,16 @@ class Meter:
         self._read_probability()
 
     def _read_probability(self) -> None:
+        """Rebuild the sampler of key accesses with the rates' present probability. At 0 there is none."""
         probability = self._rates.probability
         self._key_sampler = Sampler(self._rng, 1 / probability) if probability else None
 
     def count(self, calls: list[MeteredCall], shared_ns: int, shared_bytes: int) -> None:
-        """Count and remove calls. They get equal parts of the time or the reply that they share."""
+        """Count and remove calls. They get equal parts of the time or the reply that they share.
+
+        Several calls share a reply in a transaction. A sampler's `gap` is the number of calls that it still
+        skips, so a negative one means that it picks some of these.
+        """
         count = len(calls)
         if self._slots is not None:
             self._slot_sampler.gap -= count
@@ -80,6 +85,7 @@ class Meter:
         """
         for call, weight in self._slot_sampler.pick(calls):
             _, entry, argv, known_slot, nanoseconds, reply_bytes, is_resumed = call
+            # A higher number stands for no key, or for keys in several slots.
             if (slot := entry.slot(argv) if known_slot is None else known_slot) < SLOT_COUNT:
                 bytes_in = _request_bytes(argv, is_resumed)
                 bytes_out = reply_bytes + _part(shared_bytes, calls, call)

@@ -34,5 +34,6 @@ class SlotCounters:
         return self.cells[counter::ROW]
 
     def clear(self, slot_bits: int) -> None:
+        """Zero the counters of the slots in this bit mask."""
         for first, last in ranges_of(slot_bits):
             self.cells[ROW * first : ROW * (last + 1)] = array("Q", [0]) * (ROW * (last + 1 - first))

@@ -3,6 +3,9 @@
 The compiled dispatcher and `CommandRunner` report to the meter, and reuse the clock readings of the command
 statistics. A script counts as one command, for the keys that it declares. Refused and replayed commands do
 not count.
+
+The *rates* count accesses per key, as in Valkey. A *profile* is Redis's HOTKEYS START, which measures the
+time and the bytes of each key until it is stopped.
 """
 
 from __future__ import annotations
