@@ -15,7 +15,12 @@ from shoal.node.runtime.disk.file_writer import describe
 from shoal.node.runtime.process.oom_score import score_writer
 from shoal.node.server.config.directive_types import DirectiveError
 from shoal.node.server.config.portability import data_hint
-from shoal.node.server.persistence.aof_state import REWRITE_SCHEDULED, REWRITE_STARTED, AofMode
+from shoal.node.server.persistence.aof_state import (
+    REWRITE_IN_PROGRESS,
+    REWRITE_SCHEDULED,
+    REWRITE_STARTED,
+    AofMode,
+)
 
 if TYPE_CHECKING:
     from shoal.node.runtime.process.log import Log
@@ -202,9 +207,15 @@ class AppendOnlyFile:
     # --- rewriting ---------------------------------------------------------------------------------
 
     def begin_rewrite(self, waiting: Session | None) -> None:
-        """Start or schedule a rewrite, and reply to `waiting` accordingly."""
+        """Start or schedule a rewrite, and reply to `waiting` accordingly.
+
+        BGREWRITEAOF has seen no rewrite, but one may have begun since, in the same turn. Of two rewrites, the
+        later to finish would delete the increment that receives the writes.
+        """
         reply: Reply
-        if self._must_wait():
+        if self._rewrite is not None:
+            reply = CommandError(REWRITE_IN_PROGRESS)
+        elif self._must_wait():
             self.server.aof.rewrite_scheduled = True
             reply = REWRITE_SCHEDULED
         else:

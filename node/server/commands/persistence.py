@@ -6,14 +6,13 @@ from shoal.node.commands.origins import ONLY_VALKEY
 from shoal.node.commands.registry import command
 from shoal.node.commands.spec import Flag, Merged, RunsOn, one_of, token
 from shoal.node.resp.replies import NO_REPLY, CommandError, Reply, Status
-from shoal.node.server.persistence.aof_state import REWRITE_SCHEDULED
+from shoal.node.server.persistence.aof_state import REWRITE_IN_PROGRESS, REWRITE_SCHEDULED
 from shoal.node.server.persistence.rdb_state import SAVE_SCHEDULED
 from shoal.node.server.server_session import ServerSession
 from shoal.node.server.state.client_state import Blocked, BlockReason
 from shoal.node.server.state.effects import BeginSnapshot, CancelSnapshot, RewriteAof, SaveSnapshot
 
 IN_PROGRESS = "ERR Background save already in progress"
-REWRITE_IN_PROGRESS = "ERR Background append only file rewriting already in progress"
 REWRITING = (
     "ERR Another child process is active (AOF?): can't BGSAVE right now. Use BGSAVE SCHEDULE in order to"
     " schedule a BGSAVE whenever possible."

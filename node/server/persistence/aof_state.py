@@ -33,6 +33,7 @@ from shoal.node.server.state.flag_input import FlagInput
 
 REWRITE_STARTED = Status(b"Background append only file rewriting started")
 REWRITE_SCHEDULED = Status(b"Background append only file rewriting scheduled")
+REWRITE_IN_PROGRESS = "ERR Background append only file rewriting already in progress"
 
 
 class AofMode(Enum):

@@ -55,6 +55,28 @@ async def test_writes_during_a_rewrite_are_stored_exactly_once(
     assert loaded(tmp_path).digest == node.digest
 
 
+@pytest.mark.parametrize(
+    "rival",
+    [
+        [("BGREWRITEAOF",)],
+        [("CONFIG", "SET", "appendonly", "no"), ("CONFIG", "SET", "appendonly", "yes")],
+    ],
+    ids=["another request", "turning the AOF on"],
+)
+async def test_two_rewrites_that_are_requested_in_one_turn_do_not_both_start(
+    node: AofNode, rival: list[tuple[str, ...]], tmp_path: Path
+) -> None:
+    """The second to finish would delete the increment that receives the writes."""
+    other = node.server.connect("127.0.0.1:3", "127.0.0.1:2")
+    node.server.receive(other, b"BGREWRITEAOF\r\n")
+    replies = [*node.run_all(rival), b"".join(other.out).decode()]
+    assert sum("already in progress" in reply for reply in replies) == 1
+    await node.rewrite_done()
+    node.run("SET", "later", "1")
+    assert node.server.aof.rewrites == 1
+    assert loaded(tmp_path).digest == node.digest
+
+
 async def test_a_rewrite_waits_for_a_transaction_and_for_a_save(
     node: AofNode,
 ) -> None:
