@@ -289,9 +289,7 @@ class AofAppender:
         state.pending_fsyncs += 1
         position = (state.appended, self.server.replication.history.offset)
         covers_all = not self._unwritten and not self._retiring and increment is self.increment
-        if first := self.sync_first():
-            with suppress(OSError):
-                await self.disk.in_background(first)
+        await self.sync_nodes_file_in_background()
         try:
             await increment.sync_in_thread()
         except OSError as error:
@@ -305,6 +303,18 @@ class AofAppender:
                 self._recovered()
         finally:
             state.pending_fsyncs -= 1
+
+    async def sync_nodes_file_in_background(self) -> None:
+        """Make nodes.conf durable before data that was written after it. A failure is retried later."""
+        if first := self.sync_first():
+            with suppress(OSError):
+                await self.disk.in_background(first)
+
+    def sync_nodes_file(self) -> None:
+        """Like `sync_nodes_file_in_background`, but block the node."""
+        if first := self.sync_first():
+            with suppress(OSError):
+                self.disk.with_timeout(first)
 
     # --- when the disk fails -----------------------------------------------------------------------
 
@@ -361,6 +371,7 @@ class AofAppender:
     async def _retire(self, old: IncrementalFile) -> None:
         """Fsync and close an increment that gets no more writes."""
         try:
+            await self.sync_nodes_file_in_background()
             await old.sync_in_thread()
         except OSError as error:
             if self.increment is not None:  # otherwise the file is obsolete
@@ -376,7 +387,10 @@ class AofAppender:
         self.server.aof.unwritten_bytes = 0
 
     def finish(self) -> None:
-        """Write and fsync everything now, before shutdown or before the AOF is switched off."""
+        """Write and fsync everything now, before shutdown or before the AOF is switched off.
+
+        Here nodes.conf does not go first, because its last save says that these files are complete.
+        """
         if self.increment is None:
             return
         self.flush(force=True)

@@ -194,6 +194,25 @@ def test_nodes_conf_is_durable_before_a_later_snapshot(tmp_path: Path, how: str)
     assert f"[1->-{B}]" in node.saved
 
 
+@pytest.mark.parametrize("how", ["first rewrite", "blocking rewrite", "switch of increments"])
+async def test_nodes_conf_is_durable_before_a_later_file_of_the_aof(tmp_path: Path, how: str) -> None:
+    """With no further write, no periodic fsync would follow."""
+    stage = Stage(A)
+    node = NodeOnStage(tmp_path, stage)
+    append_only = node.node.append_only
+    if how != "first rewrite":
+        append_only.open_at_start()
+    node.perform(stage.step(ev.SetSlotMigrating(1, B)))
+    async with trio.open_nursery() as nursery:
+        if how == "blocking rewrite":
+            append_only.replace()
+        else:
+            append_only.run_with(nursery.start_soon)
+            append_only.begin_rewrite(None) if how == "first rewrite" else append_only.appender.switch(None)
+    node.disk.lose_unsynced()
+    assert f"[1->-{B}]" in node.saved
+
+
 def test_a_sync_that_failed_is_tried_again_before_the_next_data(tmp_path: Path) -> None:
     stage = Stage(A)
     node = NodeOnStage(tmp_path, stage)
