@@ -203,6 +203,11 @@ SCRIPTS = {
         b ACL WHOAMI
         a ACL DELUSER ann
     """,
+    "selector inside a selector": """
+        a ACL SETUSER ann (+get (+set ~a)
+        a ACL SETUSER ann (+get (+set
+        a ACL GETUSER ann
+    """,
     "transaction": """
         a ACL SETUSER ann on nopass +@all ~a
         b AUTH ann anything

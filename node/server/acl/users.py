@@ -163,7 +163,7 @@ def join_selectors(args: Sequence[bytes]) -> list[bytes]:
     open_selector: bytes | None = None
     first_argument = b""
     for arg in args:
-        if arg[:1] == b"(" and arg[-1:] != b")":
+        if open_selector is None and arg[:1] == b"(" and arg[-1:] != b")":
             open_selector = first_argument = arg
         elif open_selector is not None:
             open_selector += b" " + arg
