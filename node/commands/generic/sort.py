@@ -91,8 +91,12 @@ def sort(call: Call, key: bytes, *options: bytes) -> Reply:
     found = _sorted(call, key, request)
     if request.destination is None:
         return found
+    has_weights = request.by is not None and not request.keep_order
+    # Equal texts leave the elements in the set's order, which differs in another process.
+    may_differ = has_weights and request.alpha and isinstance(call.db.stored(key), SetValue)
     size = _store(call, request.destination, found)
-    if call.is_clustered and (request.get or (request.by is not None and not request.keep_order)):
+    # A replica of an older version refuses all patterns in a cluster.
+    if may_differ or (call.is_clustered and (request.get or has_weights)):
         _propagate_result(call, request.destination, found)
     return size
 
@@ -317,7 +321,7 @@ def _store(call: Call, destination: bytes, found: list[bytes | None]) -> int:
 
 
 def _propagate_result(call: Call, destination: bytes, found: list[bytes | None]) -> None:
-    """Send the list itself, because a replica of an older version refuses all patterns in a cluster."""
+    """Propagate the stored list instead of the command."""
     call.propagate(b"DEL", destination)
     for start in range(0, len(found), _BATCH_SIZE):
         call.propagate(

@@ -83,3 +83,11 @@ def test_the_reported_offset_includes_all_earlier_writes(asks: str) -> None:
 )
 def test_many_commands_are_encoded_as_they_are_one_by_one(commands: list[list[bytes]]) -> None:
     assert encode_commands(commands) == b"".join(map(encode_command, commands))
+
+
+def test_a_sort_whose_ties_depend_on_the_order_of_a_set_propagates_its_result() -> None:
+    lines = ["SADD s a b c", "SORT s BY weight:* ALPHA STORE s", "LRANGE s 0 -1"]
+    stream, aof, replies = propagated([[(0, line)] for line in lines], one_by_one=True)
+    stored = replies[0].split(b"\r\n")[-6::2]
+    assert sorted(stored) == [b"a", b"b", b"c"]
+    assert encode_command([b"RPUSH", b"s", *stored]) in stream and b"SORT" not in stream + aof
