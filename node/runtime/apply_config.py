@@ -2,6 +2,8 @@
 
 Hooks run in the order of registration, after those in `node/server/apply_config.py`. A directive that is read
 on every use, such as `timeout` or `dbfilename`, needs no hook. Those of the bus are in `cluster_node.py`.
+
+The *plain* ports are those of the built-in proxy, which serves clients without cluster support.
 """
 
 from __future__ import annotations
@@ -91,7 +93,7 @@ def register_tls_hooks(server: Server, log: Log, certificates: Certificates) -> 
 
 
 def _apply_tls_replication(server: Server) -> None:
-    """Move a replica in a cluster to its primary's other port. Elsewhere, REPLICAOF names the port."""
+    """Reconnect a replica in a cluster to its primary's TLS or TCP port. Elsewhere, REPLICAOF names it."""
     primary = server.cluster.view.myself.primary if server.cluster is not None else None
     if primary is not None and primary.ip:
         server.follow_primary(

@@ -1,4 +1,9 @@
-"""Drives the cluster state machine with events from the bus and ticks from the clock."""
+"""Drives the cluster state machine with events from the bus and ticks from the clock.
+
+The machine (`cluster/machine.py`) does no I/O. Each step with an event queues *effects* in `server.effects`,
+such as a packet to send. `finish_turn` has the node perform them and then send its replies, as at the end of
+each iteration of the event loop, a *turn*.
+"""
 
 from __future__ import annotations
 
@@ -31,7 +36,9 @@ class ClusterDriver:
         self._system = system
         self._finish_turn = finish_turn
         self.is_quiescent = False
+        """Whether the node has nothing to do, so that it may tick less often. See `idle_mode.py`."""
         self.on_tick: Callable[[], None] = lambda: None
+        """Called after each tick, so that the node's other periodic work can share the wake-up."""
         self._next_tick_ms = 0
         self._is_sleeping = False
         """Whether `_run_ticks` waits for `_next_tick_ms`. If not, it is about to read the deadline again."""
@@ -53,9 +60,9 @@ class ClusterDriver:
     def cluster_events(self, events: Iterable[Event]) -> bool:
         """Step the state machine with each event, and perform all effects in their order.
 
-        No command runs in between, so the events share one save of nodes.conf and one update of the gates.
-        Returns whether the batch was routine: it had only pings or Pub/Sub messages, which caused nothing but
-        packets. No background job has become due then.
+        No command runs in between, so the events share one save of nodes.conf and one update of the flags
+        that commands check. Returns whether the batch was routine: it had only pings or Pub/Sub messages,
+        which caused nothing but packets. No background job has become due then.
         """
         server = self.server
         assert server.cluster is not None
@@ -98,6 +105,7 @@ class ClusterDriver:
         self._unreachable_ids, self._lossy_links = set(node_ids), set()
 
     def _sender_of(self, event: MessageReceived) -> str | None:
+        """Return the ID of a packet's sender, if known. A light Pub/Sub message has no header to name it."""
         assert self.server.cluster is not None
         if event.message.header is not None:
             return event.message.header.sender
@@ -171,7 +179,11 @@ class ClusterDriver:
             self._ticks.wake()
 
     def stop(self, bus: Bus, saves: NodesFileSaves) -> None:
-        """Save nodes.conf for the last time, and then announce a primary's final offset."""
+        """Save nodes.conf for the last time, and then announce a primary's final offset.
+
+        The header of a last heartbeat carries the offset. The other nodes then elect no replica that is
+        behind it (see `cluster/health/clean_stops.py`).
+        """
         cluster = self.server.cluster
         assert cluster is not None
         cluster.step(Stopping(is_in_script=self.server.gates.is_script_suspended))

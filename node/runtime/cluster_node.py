@@ -1,4 +1,9 @@
-"""The runtime of a node with `cluster-enabled yes`. Importing this module imports cluster mode."""
+"""The runtime of a node with `cluster-enabled yes`. Importing this module imports cluster mode.
+
+The *shared state* is the users, functions and directives that all nodes have alike. The *plain ports* are
+those of the proxy for clients without cluster support, and its *upstreams* are its connections to the
+primaries. `saved` is the parsed nodes.conf, or None on a new node.
+"""
 
 from __future__ import annotations
 
@@ -52,7 +57,7 @@ class ClusterNodeRuntime(NodeRuntime):
     def _before_loading(self, certificates: Certificates, saved: SavedConfig | None) -> None:
         """Create the bus, which does not listen yet, and the upstream connector. Apply the shared state."""
         config = self.server.config
-        recall_shard(self.server.context, saved)
+        recall_shard(self.server.context, saved)  # lets a Sentinel port name the primary during loading
         self.bus = Bus(self.cluster_driver, self.nursery, BusGuard(config, certificates, self.log))
         self._configure_bus()
         config.on_change(["cluster-link-sendbuf-limit", "bind-source-addr"], self._configure_bus)
@@ -96,7 +101,7 @@ class ClusterNodeRuntime(NodeRuntime):
         link_reserve.update()
 
     def _update_plain_ports(self, machine: ClusterMachine) -> None:
-        """Close the plain ports while this node has left its cluster, and reopen them afterwards.
+        """Close the plain ports while CLUSTER RESET keeps this node out of its cluster, or reopen them.
 
         A DNS name of the cluster may still lead here. A client that is refused tries the name's next address.
         """
@@ -122,8 +127,9 @@ class ClusterNodeRuntime(NodeRuntime):
             cluster, self.nodes_file, self.log, is_saved=saved is not None, clock=self.system.monotonic
         )
         self.use_nodes_file_saves(saves)
-        if cluster.view.handoffs:
+        if cluster.view.handoffs:  # the saved stages of atomic slot migrations
             saves.ask(fsync=False, in_background=True)  # a kill may have interrupted their fsync
+        # In durable mode, this file tells whether the AOF has kept every write that this node confirmed.
         self._boot_note = BootNote(server, self.log, self.append_only.directory.disk, self.nodes_file.path)
         server.replication.markers.noted = self._boot_note.load()
         cluster.data_loaded()
@@ -143,6 +149,7 @@ class ClusterNodeRuntime(NodeRuntime):
         saves.on_fsynced = self._wake_migrations
 
     def _wake_migrations(self) -> None:
+        """Let atomic slot migrations go on, now that their stages in nodes.conf are durable."""
         if self.server.slot_migrations is not None:
             self.server.slot_migrations.wake()
 
@@ -171,7 +178,11 @@ class ClusterNodeRuntime(NodeRuntime):
         self.cluster_driver.is_quiescent = self.idle_mode.is_quiescent
 
     def _share_tick(self) -> None:
-        """Run the periodic work of an idle node in the wake-up of its cluster state machine."""
+        """Run the periodic work of an idle node in the wake-up of its cluster state machine.
+
+        The cron is woken a little before it is due, so that it needs no wake-up of its own. `idle_mode.py`
+        defines *idle* and the deeper *quiescent*, in which the cron runs only once a second.
+        """
         pause_seconds = IDLE_CRON_SECONDS - CRON_SECONDS if self.idle_mode.is_quiescent else CRON_SECONDS / 2
         if self.idle_mode.is_idle and self.system.steady_ms() - self._last_cron_ms >= 1000 * pause_seconds:
             self._wake_cron()

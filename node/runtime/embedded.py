@@ -7,7 +7,7 @@ conditions that the node must simulate:
     {"clock": {...}, "unreachable": {"<node id>": 7001}, "paused": false,
      "rules": [], "is_reset": false, "group": "<directory>"}
 
-The rules are faults on commands, and recordings. See `embedded_rules.py`.
+The rules are faults on commands, and recordings. See `embedded_rules.py`, also for `is_reset`.
 The node replies with an empty line once they apply. Its first reply also means that it is ready.
 """
 

@@ -1,6 +1,7 @@
 """The wall clock of an embedded node. `cli/embedded/clock.py` describes the settings, and tells the time.
 
-Nobody announces that a test has moved its own clock. So a node that follows it asks before each turn.
+The *owner* is the process that has started the node, usually a test. Nobody announces that it has faked its
+own clock. So a node that *follows* that clock asks for the time before each turn of its event loop.
 The rule: only a client's input takes the node from a faked time back to the real one.
 What goes wrong without it: between two blocks that are frozen in the past, a tick might expire all keys.
 """
@@ -96,7 +97,7 @@ class EmbeddedClock:
             return
         SYSTEM.update_clocks(server.keyspace)
         server.active_expiry.run()
-        while server.active_expiry.next_ms == NOW:
+        while server.active_expiry.next_ms == NOW:  # it has stopped with work left
             server.active_expiry.run()
         if skipped_ms > 0:
             skip_time(server.keyspace, skipped_ms)
@@ -154,7 +155,11 @@ class EmbeddedClock:
         return None
 
     def _has_input(self, fd: int) -> bool:
-        """Whether a client has sent something, directly or through the connection of a proxy (`is_link`)."""
+        """Whether a client has sent something, directly or through the connection of a proxy (`is_link`).
+
+        Replication, the proxy's own connections to primaries (`upstream`) and other traffic of the nodes and
+        the owner (`is_own`) do not count. A TLS socket allows no peeking, so there any event counts.
+        """
         if (connection := self._reactor.connections.get(fd)) is None:
             return False
         session = connection.session

@@ -1,4 +1,8 @@
-"""What an embedded node does for a reset, beyond FLUSHALL. Commands could be paused, or refused."""
+"""What an embedded node does for a reset between tests, beyond FLUSHALL.
+
+The *owner*, the process that has started the node, asks for this on the control channel of `embedded.py`.
+Commands would not do, because they could be paused or refused.
+"""
 
 from __future__ import annotations
 

@@ -2,6 +2,9 @@
 
 Each rule has one file, to which nodes only append. That is atomic, so all nodes count together and record in
 one order, even across a crash. And no node waits for its owner, whose only thread may be waiting for a reply.
+
+The *owner* is the process that has started the nodes, usually a test. A *rule* tells them to inject a fault
+into some commands, or to record commands. The *emulation* refuses what the server version in `emulate` lacks.
 """
 
 from __future__ import annotations
@@ -35,7 +38,7 @@ class Rules:
         """Replace the rules. A rule's `kind` is "record", "refusals" or that of a fault.
 
         The first records commands in the file at `path`, and the second only those that the emulation
-        refuses.
+        refuses. `is_reset` marks a reset between tests, which closes a delayed client instead of resuming it.
         """
         paths = [rule["path"] for rule in rules if rule["kind"] == "record"]
         faults = [Fault(**rule) for rule in rules if rule["kind"] not in ("record", "refusals")]

@@ -66,12 +66,13 @@ class RealHost:
         trim_heap()
 
     def sleep(self, seconds: float) -> None:
-        """Block the event loop. The heartbeat stays silent meanwhile."""
+        """Block the event loop for DEBUG SLEEP. No heartbeats are sent meanwhile, so peers see a hang."""
         self.is_asleep = True
         time.sleep(seconds)
         self.is_asleep = False
 
     def fault(self) -> None:
+        """Crash the process, for DEBUG SEGFAULT."""
         self._crash_report.fault()
 
     def read_file(self, path: str) -> str:

@@ -1,5 +1,8 @@
 """Lets an idle node tick once a second, and not ten times.
 
+A *tick* is one run of the periodic work, Redis's cron. A *turn* is one iteration of the event loop. A *full*
+turn includes the bookkeeping that the compiled loop may otherwise skip, such as the call of `update`.
+
 How it arises: a wake-up finds the processor's caches cold, and costs as much as a thousand GETs.
 The rule: a node is *quiescent* when nothing has happened for a while, and no periodic work is pending. Each
 turn is then a full one, and wakes the node unless it had only `PASSIVE_COMMANDS`. Those wake it too if they

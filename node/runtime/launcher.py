@@ -119,7 +119,7 @@ def preload() -> None:
 
     import_cluster_mode()
     generate_constructors("shoal")  # once, and not in each node
-    installation.hold()
+    installation.hold()  # maps the modules that are imported later, in case their files are replaced
 
 
 def _become(node: _Descriptors) -> None:

@@ -50,6 +50,7 @@ class LinkReserve:
         context = self._server.context
         allowed = context.config.maxclients + (LINKS_PER_PEER - BUS_LINKS_PER_PEER) * self._peers
         sessions = [session for session in context.sessions.values() if not session.closing]
+        # Spare the connections of our primary, of replicas and of other nodes' proxies.
         clients = [each for each in sessions if not (each.is_replay or each.is_replica_link or each.is_link)]
         clients.sort(key=lambda session: session.last_seen_ms)
         for session in clients[: max(len(sessions) - allowed, 0)]:

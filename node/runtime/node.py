@@ -1,5 +1,7 @@
 """A running node: connects the server to its sockets and files, and performs the server's effects.
 
+The server does no I/O. It queues *effects*, such as `AppendToAof` (see `node/server/state/effects.py`). A
+*turn* is one iteration of the event loop, the `Reactor`: it runs commands, performs effects, and replies.
 Effects run in order, on this thread, before any reply of the turn is sent. That order is what puts a write or
 a vote on disk before it is acknowledged.
 """
@@ -152,12 +154,14 @@ class NodeRuntime:
         self.config_saves: NodesFileSaves | None = None
         """None outside cluster mode."""
         self._boot_note: BootNote | None = None
-        """None outside cluster mode. It may hold back a replica's confirmation of a marker."""
+        """None outside cluster mode. In durable mode, it may keep a replica from confirming writes."""
 
     async def run(self, sockets: Sockets, certificates: Certificates, saved: SavedConfig | None) -> int:
         """Load the dataset, then serve until shutdown. Return the exit status.
 
         Clients can connect during loading. Raises LoadingFailed or RdbError if the files are damaged.
+        `saved` is the parsed nodes.conf, if there is one. An *embedded* node was started by `shoal.Server` or
+        `shoal.Cluster`, and also serves the control channel of that process, its owner.
         """
         trio.socket.set_custom_hostname_resolver(Resolver())
         if is_embedded := "SHOAL_EMBEDDED" in os.environ:
@@ -227,7 +231,7 @@ class NodeRuntime:
         """Cut the links to these members of the cluster. A standalone node has none."""
 
     async def _share_port(self, tls: TlsClients) -> SharedPort | None:
-        """Join the shared plain port of a local cluster, if the environment asks for it."""
+        """Join the proxy port that all nodes of a local cluster share, if the environment asks for it."""
         if (request := sharing_request()) is None:
             return None
         from shoal.node.runtime.network.shared_port.shared_port import SharedPort  # only for local clusters
@@ -301,7 +305,7 @@ class NodeRuntime:
     def _perform(self, effect: ServerEffect) -> None:
         """Pass one effect to the part of the runtime that performs it."""
         match effect:
-            case SendToPrimary():  # listed first, because each marker has one
+            case SendToPrimary():  # listed first: in durable mode, one confirms each batch of writes
                 if self._boot_note is None or self._boot_note.admits(effect):
                     self.primary_connection.send(effect)
             case Send():
@@ -417,6 +421,7 @@ class NodeRuntime:
             link.acknowledge()
 
     def _has_periodic_work(self) -> bool:
+        """Whether the runtime needs the cron at its full rate, so that the node must not become idle."""
         return (
             bool(self._deferred_saves)
             or self.shutdown.has_begun
@@ -429,9 +434,10 @@ class NodeRuntime:
         self._wake_cron()
 
     def _save(self, waiting: Session | None) -> None:
-        """Start a snapshot, or defer it while a script is suspended.
+        """Start a snapshot, or defer it during loading or while a slow script is suspended.
 
-        A busy script rejects SAVE, but a script can start after it in the same turn.
+        A busy script rejects SAVE, but a script can start after it in the same turn. `waiting` is the client
+        that is blocked in SAVE, or None for an automatic or scheduled save.
         """
         if not self.server.rdb.can_snapshot:
             if waiting is None:
@@ -451,7 +457,7 @@ class NodeRuntime:
         self.reactor.finish_turn()
 
     def _reload(self, load: Callable[[], Awaitable[None]]) -> None:
-        """Reload the dataset from disk. The gates close now, because the task starts only after this turn."""
+        """Reload the dataset from disk. Commands get LOADING from now on, though the task starts later."""
         self.server.begin_loading()
         self._start_task(load)
 
@@ -467,7 +473,7 @@ class NodeRuntime:
     def stop(self) -> None:
         """Flush the AOF and nodes.conf, then cancel all tasks."""
         systemd.report(self.server.config.supervised, systemd.STOPPING)
-        self.server.replication.positions.record()
+        self.server.replication.positions.record()  # an AOF has no offsets, so append the final one
         self.append_only.finish()
         if self.config_saves is not None:
             self.cluster_driver.stop(self.bus, self.config_saves)

@@ -1,4 +1,9 @@
-"""Gives atomic migrations, shard queries and the shared state their turns, and moves their bytes."""
+"""Drives the server's tasks that talk to the client ports of other nodes, and moves their bytes.
+
+These *peer tasks* are atomic slot migrations, queries that ask all shards, and the exchange of the users,
+functions and directives that all nodes share. They do no I/O: they queue effects for `perform`, and get their
+input through a `PeerLink`. `finish_turn` has the node perform all queued effects and send its replies.
+"""
 
 from __future__ import annotations
 
@@ -157,6 +162,7 @@ class PeerTaskDriver:
                 self._server.shared_state.advance(),
             )
             self._finish_turn()
+            # Each `advance` has returned the time until its next step, or None if it only waits for events.
             delay_ms = min(inf if each is None else each for each in delays_ms)
             with self._system.move_on_after(delay_ms / 1000):
                 await self._is_due.wait()

@@ -1,4 +1,4 @@
-"""Periodic work that the reactor runs between its turns: the cron, and the ticks of the cluster.
+"""Periodic work that the event loop runs between its iterations: the cron, and the ticks of the cluster.
 
 A trio task that sleeps needs a cancel scope, an exception and a pass of the scheduler for each wake-up. With
 the cold caches of an idle node, that costs as much as the work itself. So this work is written as a generator

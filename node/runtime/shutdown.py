@@ -1,4 +1,10 @@
-"""Shutdown by command or signal: hand over, settle what the node owes, save a final snapshot, then stop."""
+"""Shutdown by command or signal: hand over, settle what the node owes, save a final snapshot, then stop.
+
+A `Shutdown` request has the options of SHUTDOWN. Its `save` is True for SAVE, False for NOSAVE, and None if
+the save points decide. The *handover* is the manual failover of SHUTDOWN FAILOVER. Each `obligations.owes_*`
+names unfinished work that the exit should wait for, such as writes that a replica lacks. The *proxy* forwards
+the commands of clients without cluster support to the primaries.
+"""
 
 from __future__ import annotations
 
@@ -130,7 +136,7 @@ class ShutdownSequence:
         self._signaled = replace(request, now=now)
 
     def _exit_during_save(self) -> bool:
-        """Exit without the last files, on a second SIGINT. Return False if none is being written."""
+        """On SIGINT, exit without finishing the last AOF or snapshot. Return False in any other stage."""
         if self._stage not in (_Stage.AOF, _Stage.SNAPSHOT):
             return False
         self.log.warning("You insist... exiting now.")
@@ -202,7 +208,7 @@ class ShutdownSequence:
             self.log.warning("This primary owns slots, so it is not safe to shut down. Exit anyway.")
         self._stage = _Stage.IN_FLIGHT
         self._proxy_until_ms = server.keyspace.steady_ms + PROXY_WAIT_MS
-        server.pause.shutdown_is_pending = True
+        server.pause.shutdown_is_pending = True  # new MIGRATEs and the proxy's writes wait from now on
         if server.obligations.owes_deletions:
             self.log.notice("Waiting for MIGRATE to end before shutting down.")
 
@@ -216,7 +222,7 @@ class ShutdownSequence:
         if self._waits_for_script(request):
             return  # the script has waited for the same keys
         if server.durable is not None:
-            server.durable.mark_writes()
+            server.durable.mark_writes()  # ask the replicas to confirm the last writes, before the pause
         seconds = 0 if request.now else server.config.shutdown_timeout
         self._stage = _Stage.REPLICAS
         self._replicas_until_ms = server.keyspace.steady_ms + seconds * 1000
@@ -270,7 +276,11 @@ class ShutdownSequence:
         return False
 
     def _stop_after_elections(self) -> None:
-        """Enter the last stage: ask the candidates of any open elections for their results, then stop."""
+        """Enter the last stage: ask the candidates of any open elections for their results, then stop.
+
+        An election is *open* while a replica may still win with votes that it has already requested. Without
+        the result, this node could not confirm that replica's primary after its restart.
+        """
         server = self.server
         self._stage = _Stage.ELECTION
         self._elections_until_ms = server.keyspace.steady_ms + ELECTION_WAIT_MS
@@ -287,7 +297,7 @@ class ShutdownSequence:
     def stop(self) -> None:
         """Stop the node once everything is saved."""
         if self.server.durable is not None:
-            self.server.durable.stop()
+            self.server.durable.stop()  # a restart checks its files against the position in nodes.conf
         elif self.server.cluster is not None:
             self.server.cluster.report_progress()  # nodes.conf says whether the files are current
         self._stop()

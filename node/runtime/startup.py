@@ -79,7 +79,7 @@ def serve(config: Config) -> int:
     except (plug_ins.PlugInError, ConfigFileError) as error:
         print(error, file=sys.stderr)
         return 1
-    installation.hold()
+    installation.hold()  # maps the modules that are imported later, in case their files are replaced
     log = Log(config.logfile, config.loglevel)
     log.set_format(config.log_format, config.log_timestamp_format)
     try:

@@ -37,7 +37,7 @@ class System:
     perf_counter_ns = staticmethod(time.perf_counter_ns)
 
     def update_clocks(self, keyspace: Keyspace) -> None:
-        """Update the server's clocks for work that starts outside the reactor."""
+        """Refresh the time that the server's code reads, for work that starts outside the event loop."""
         keyspace.now_ms, keyspace.steady_ms = self.both_ms()
 
     # --- tasks -------------------------------------------------------------------------------------

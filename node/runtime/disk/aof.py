@@ -1,4 +1,10 @@
-"""The life cycle of the AOF: opening, switching on and off, scheduling rewrites and closing."""
+"""The life cycle of the AOF: opening, switching on and off, scheduling rewrites and closing.
+
+As in Redis 7, the AOF is a *base*, the dataset at the last rewrite, plus *increments* with the writes since.
+Its mode is OFF, ON, or WAITING: enabled, but the files lack the dataset until a *first* rewrite succeeds.
+Writes are buffered for it only while it is `recording`. They stay in `AofState.pending` until the end of the
+*turn*, the iteration of the event loop that has run them.
+"""
 
 from __future__ import annotations
 
@@ -170,7 +176,11 @@ class AppendOnlyFile:
             self.log.warning(f"Can't mark the AOF as outdated. Remove it before the next start: {error}")
 
     def restart(self) -> None:
-        """Write a new base after a full sync. See `AofState.suspend`."""
+        """Drop the buffered writes, and start or schedule a first rewrite, as after a full sync.
+
+        The caller has put the AOF into WAITING with `AofState.suspend`. Until the rewrite succeeds, a restart
+        of the node loads the old files.
+        """
         self._abort_rewrite()
         self.appender.switch(None)
         self.appender.forget_unwritten()
@@ -227,7 +237,8 @@ class AppendOnlyFile:
         """Whether a running save, a hung disk or a suspended script prevents a rewrite.
 
         The script's writes so far would be in the base, and again in the increment. In durable mode, a
-        full sync can move the dataset backwards, so nodes.conf must stop vouching for the AOF first.
+        full sync can move the dataset backwards. So the rewrite also waits while nodes.conf or `boot_note.py`
+        still claims that the files have every confirmed write (`may_confirm` is False).
         """
         server = self.server
         is_busy = server.rdb.in_progress_since is not None or server.suspension.is_suspended

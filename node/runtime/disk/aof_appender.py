@@ -1,4 +1,8 @@
-"""Appends to the AOF, applies the fsync policy and handles disk errors."""
+"""Appends to the AOF, applies the fsync policy and handles disk errors.
+
+An *increment* is an AOF file of commands, and only the newest gets writes. The server buffers the writes of
+each *turn*, one iteration of the event loop, and they are appended before that turn's replies leave.
+"""
 
 from __future__ import annotations
 
@@ -38,7 +42,7 @@ class IncrementalFile:
         self.fd = fd
         self.size = size
         self.written_ahead = 0
-        """How much of the next `append` is in the file already, after a short direct write."""
+        """How much of the next `append` is in the file already, after a short write to `direct_fd`."""
         self.synced_size = size
         self.is_syncing = False
         self._sync_lock = self._disk.system.Lock()
@@ -134,7 +138,10 @@ class AofAppender:
         self.flush()
 
     def append_pending(self) -> bool:
-        """Append the turn's writes if that is all they need. Returns whether they may be acknowledged now."""
+        """Append the turn's writes if that is all they need. Returns whether they may be acknowledged now.
+
+        This is the compiled event loop's shortcut. After False, it ends the turn through the usual effects.
+        """
         state = self.server.aof
         if state.syncs_always:
             return False
@@ -150,6 +157,7 @@ class AofAppender:
         increment = self.increment
         if increment is None or increment.is_syncing or self._unwritten:
             return None
+        # Timestamps, latency samples and DEBUG AOF-FLUSH-SLEEP all need the Python path.
         is_timed = config.aof_timestamp_enabled or config.latency_monitor_threshold
         return None if is_timed or self.server.aof.flush_sleep_seconds else increment.fd
 
@@ -261,7 +269,10 @@ class AofAppender:
         return is_busy and server.config.no_appendfsync_on_rewrite
 
     def tick(self) -> None:
-        """Retry failed or postponed writes, and start the fsync of `everysec`."""
+        """Retry failed or postponed writes, and start the fsync of `everysec`.
+
+        After a failed fsync, it repeats that under any policy, because writes are refused until one succeeds.
+        """
         self.flush()
         self._report_if_durable()
         increment = self.increment
@@ -288,6 +299,7 @@ class AofAppender:
             self.write_postponed()  # or a migration's fsyncs, one after another, would never cover it
         state.pending_fsyncs += 1
         position = (state.appended, self.server.replication.history.offset)
+        # The position becomes durable only if all writes so far are in this file, or in fsynced ones.
         covers_all = not self._unwritten and not self._retiring and increment is self.increment
         await self.sync_nodes_file_in_background()
         try:

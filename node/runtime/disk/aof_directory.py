@@ -1,4 +1,7 @@
-"""The AOF directory: file names and the manifest."""
+"""The AOF directory: file names and the manifest.
+
+The manifest lists one *base*, the dataset at the last rewrite, and the *increments* with the writes since.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,9 @@
-"""Loads the AOF: the base, then the increments in order."""
+"""Loads the AOF: the base, then the increments in order.
+
+The methods that return `Slices` are generators. Each `yield` gives the number of keys or commands just
+loaded, and lets the caller serve clients. A `ReplayCursor` runs the commands of one file. Its `committed` is
+the offset after the last complete command or transaction.
+"""
 
 from __future__ import annotations
 
@@ -82,6 +87,7 @@ class AofLoader:
         if manifest.base is not None:
             server.aof.base_size = self._directory.disk.size(self._directory.path(manifest.base.name))
         keyspace = server.keyspace
+        # Forget where the previous dataset came from, and its replication offsets. The files have their own.
         server.replication.provenance.load({})
         server.replication.positions.loaded.load({})
         server.begin_loading(self._directory.size())
@@ -124,6 +130,7 @@ class AofLoader:
                 f"{self._failed} commands of {file.name} failed, the first {self._first_failure}"
             )
         if file is self._directory.manifest.base:
+            # The base's commands recreate the recorded replication position, and are no writes after it.
             self._server.replication.positions.loaded.reset_tail()
         kind = "base" if file is self._directory.manifest.base else "incr"
         seconds = self._directory.disk.system.monotonic() - started
@@ -154,6 +161,7 @@ class AofLoader:
                             continue
                         for text in rdb.warnings:
                             self._log.warning(text)
+                        # This state belongs to no key. `AofRewrite._encoder` describes it.
                         self._server.replication.markers.load(rdb.auxiliary)
                         self._server.pop_log.load(rdb.auxiliary)
                         self._server.doubt_log.load(rdb.auxiliary)
@@ -182,7 +190,7 @@ class AofLoader:
 
     def _run_all(self, cursor: ReplayCursor, commands: list[tuple[Arguments, int]]) -> Slices[None]:
         """Run commands, each given with its end offset. It yields while a script among them is suspended."""
-        self._server.replication.positions.loaded.read(commands)
+        self._server.replication.positions.loaded.read(commands)  # finds the recorded replication offsets
         waiting = deque([argv for argv, _ in commands])
         while waiting:
             argv = waiting[0]

@@ -58,7 +58,7 @@ class AofRewrite:
             self._directory.temporary_base,
             incremental_fsync=self._server.config.aof_rewrite_incremental_fsync,
         )
-        self._server.keyspace.copies.add(self._base, CopyJob.AOF_REWRITE)
+        self._server.keyspace.copies.add(self._base, CopyJob.AOF_REWRITE)  # so eviction ignores its memory
         try:
             self._open_increment(self._server.aof.state)
         except OSError:
@@ -113,8 +113,11 @@ class AofRewrite:
     def _encoder(self) -> SnapshotEncoder:
         """Start the snapshot for the base, in RDB format or as commands.
 
-        Either begins with the state that belongs to no key: the provenance, the marker of durable mode, the
-        unacknowledged pops and the keys in doubt.
+        Either begins with the state that belongs to no key:
+        - the *provenance*: the shard and the replication ID with which the dataset began;
+        - the last *marker*, which numbers the writes in durable mode;
+        - the popped elements that their clients have not acknowledged (`at-least-once-pops`);
+        - the keys *in doubt*, of which an unanswered MIGRATE may have left a copy on its target.
         """
         keyspace = self._server.keyspace
         config = self._server.config

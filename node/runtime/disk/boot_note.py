@@ -1,8 +1,11 @@
 """Durable mode: a file that says that the AOF has every confirmed write, as long as the machine stays up.
 
+In durable mode, the primary follows each batch of writes with a numbered *marker*. A node *confirms* it to
+say that it has all writes before it. A node is *complete* if it still has every write that it has confirmed.
+
 How it arises: with `appendfsync everysec`, the AOF is written before a marker counts, but not fsynced. The
 kernel keeps those bytes when the process is killed, and loses them only with the machine or the mount.
-Why it matters: a node that may have lost writes is not *complete*, and its shard may wait for an absent node.
+Why it matters: a node that may have lost writes is not complete, and its shard may wait for an absent node.
 The rule: a complete node with a whole AOF notes the machine's boot id, the mount of its file system and a
 recent marker. It is complete after a restart if both are the same and its AOF reaches that marker. As soon as
 the AOF lacks a write, the note is deleted, before anything more is confirmed.
@@ -54,7 +57,11 @@ class BootNote:
         self._written_ms = 0
 
     def load(self) -> Marker | None:
-        """At startup, after loading: the marker that the AOF must reach for this node to be complete."""
+        """At startup, after loading: return the marker that the AOF must reach for this node to be complete.
+
+        Returns None if there is no note, if it is from another boot or mount, or if the AOF lacks writes
+        anyway.
+        """
         with suppress(OSError, ValueError):
             stamp, marker = self._disk.read(self._path).decode("ascii").split()
             is_current = stamp in (self._stamp, self._boot_id)  # Shoal 0.5 notes only the boot id
@@ -76,7 +83,10 @@ class BootNote:
         return not (self._server.replication.markers.has_wrong_note and confirms_a_marker(message.data))
 
     def end_turn(self) -> None:
-        """Run `check`, and write a missing note now, or a kill before the next tick leaves us incomplete."""
+        """Run `check`, and write a missing note now, or a kill before the next tick leaves us incomplete.
+
+        The node calls this after the AOF write of an iteration of the event loop, before the replies leave.
+        """
         if self._exists:
             self.check()
         if not self._exists and self._server.durable is not None and self._server.aof.is_whole:

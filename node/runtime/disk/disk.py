@@ -4,6 +4,7 @@ The disk may hang. Fsyncs therefore run in threads, where a `DiskWatch` times th
 one only until the watch declares the disk hung, and saves fail from then on. A write or a rename cannot be
 abandoned, because it could still take effect later. While one blocks, the node sends no heartbeats.
 
+Paths go through `located`, which follows the working directory if that has been renamed.
 Tests substitute a disk that is full, slow or broken at a chosen call.
 """
 

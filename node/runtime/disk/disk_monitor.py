@@ -1,4 +1,8 @@
-"""Drives the server's `DiskWatch`, and probes the disk when no other fsync would show its state."""
+"""Drives the server's `DiskWatch`, and probes the disk when no other fsync would show its state.
+
+The watch (`node/server/state/disk_watch.py`) declares the disk *hung* once an fsync has been pending for a
+node timeout, and recovered once a later one finishes in time. It `is_waiting` while any fsync is pending.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""The I/O of a full sync from disk: runs a BGSAVE, then reads the file in threads."""
+"""The I/O of a full sync from disk: runs a BGSAVE, then reads the file in threads.
+
+`FullSyncSender` decides what to do, and asks for it with effects. A *transfer* is one RDB file and the
+replicas that are sent it.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +21,7 @@ if TYPE_CHECKING:
     from shoal.node.server.server import Server
 
 StartTurn = Callable[[Callable[[], Awaitable[None]]], None]
-"""Starts a task, and finishes a turn when it ends."""
+"""Starts a task. When that ends, the node performs the queued effects and sends its output."""
 
 
 class _OpenFile:
@@ -77,7 +81,7 @@ class DiskSyncIo:
         """Run the BGSAVE, and report to the sender that the file is ready or has failed."""
         if not await self._saver.run(save, None):
             self._sender.save_failed(transfer, "BGSAVE ended with an error")
-        elif not transfer.replicas:
+        elif not transfer.replicas:  # none waits for the file any more
             self._sender.save_finished(transfer, size=0)
         else:
             self._send(self._saver.target, transfer)

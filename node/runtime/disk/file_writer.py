@@ -45,7 +45,7 @@ class Writer(Protocol):
 
     @property
     def start_us(self) -> int:
-        """The time that it took to start."""
+        """The microseconds that it took to start."""
 
     def take(self, fd: int) -> None:
         """Set the file to write to."""

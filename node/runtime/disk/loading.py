@@ -2,6 +2,10 @@
 
 Meanwhile, INFO reports progress and most commands get LOADING. A starting node joins the cluster bus only
 afterwards.
+
+A function that returns `Slices` is a generator, which yields after each chunk of a file. `saved` is the
+parsed nodes.conf, if there is one. Its `CleanStop` records the replication offset at the last orderly
+shutdown.
 """
 
 from __future__ import annotations
@@ -50,11 +54,13 @@ async def load_at_startup(server: Server, log: Log, aof: AppendOnlyFile, saved: 
         loading = _load_last_snapshot(server, log, aof.directory.disk, stop, is_replica=is_replica)
         await _load_in_slices(loading, server, system)
         server.replication.files_loaded(stop, is_replica=is_replica)
+    # The files of Redis or Valkey may record an unfinished import of slots.
     for handoff in server.replication.loaded_imports if saved is None else ():
         log.warning(
             f"The files were saved during an import of the slots {format_ranges(handoff.slots)}."
             " The keys of these slots are loaded, but may be incomplete or outdated."
         )
+    # Continue the records of the data's age and of its replication IDs, by which nodes compare their copies.
     server.replication.stamps.files_loaded()
     server.replication.positions.files_loaded()
     system.freeze_existing_objects()
@@ -78,6 +84,7 @@ def _load_last_snapshot(
         log.warning(f"Internal error in RDB reading: {error}")
         log.warning("Terminating server after rdb file reading failure.")
         raise RdbError(f"Fatal error loading the DB {path.absolute()}: {error}") from None
+    # The auxiliary fields have the pops that no client has acknowledged, and the keys of unanswered MIGRATEs.
     server.pop_log.load(loader.auxiliary)
     server.doubt_log.load(loader.auxiliary)
     server.replication.resume(loader.auxiliary, is_replica=is_replica, stop=stop)
@@ -189,7 +196,8 @@ async def reload_rdb(server: Server, log: Log, saver: RdbSaver, request: LoadSna
 def _load_and_warn(server: Server, path: Path, log: Log, *, adopts_pops: bool) -> Slices[None]:
     """Load an RDB file, and log what was left out, as at startup.
 
-    `adopts_pops` returns its unacknowledged pops to their lists. In a file just saved, they have clients.
+    With `at-least-once-pops`, the file lists the popped elements that no client has acknowledged.
+    `adopts_pops` returns them to their lists. That is wrong for a file just saved, whose clients still run.
     """
     loader = yield from load_rdb(server, path, keep_expired=False)
     if adopts_pops:

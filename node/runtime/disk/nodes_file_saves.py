@@ -1,4 +1,9 @@
-"""Decides when to write nodes.conf: merges saves, puts them before dependent effects and retries."""
+"""Decides when to write nodes.conf: merges saves, puts them before dependent effects and retries.
+
+The cluster state machine queues *effects*, such as a save followed by a packet with a vote. The node performs
+them at the end of each *turn*, an iteration of the event loop, before it replies. A *durable* save includes
+an fsync. While one is overdue, `Unsaved` holds back the effects that would announce unsaved state.
+"""
 
 from __future__ import annotations
 
@@ -86,7 +91,7 @@ class NodesFileSaves:
         self._unsaved: Unsaved | None = None
         """Set while a durable save is overdue because the disk failed."""
         self._durable_version: int | None = None
-        """The `view_version` of the last save, if that was durable."""
+        """The `view_version` of the last durable save. Each step of the state machine raises that number."""
         self._clock = clock
         self._not_before = 0.0
         """When the next rate-limited save, or the next retry, is allowed."""
@@ -155,7 +160,10 @@ class NodesFileSaves:
         return self.cluster.save_error
 
     def save_before_migrate(self) -> None:
-        """Write the open slots before the AOF gets the deletions, which outlive a kill without an fsync."""
+        """Write the open slots before the AOF gets the deletions, which outlive a kill without an fsync.
+
+        A slot is *open* while it is marked as migrating or importing. See `sync_before_data` for the risk.
+        """
         if self.is_due and not self.cluster.save_error:
             self._save()
 
@@ -172,7 +180,7 @@ class NodesFileSaves:
         return self.file.sync_later()
 
     def limit_to_saved(self, header: Header | None) -> Header | None:
-        """Limit a header to the state that is on disk."""
+        """Limit the header of a bus packet to the state that is on disk. None means that none may be sent."""
         return header if header is None or self._unsaved is None else self._unsaved.correct(header)
 
     def _save(self) -> None:

@@ -36,6 +36,7 @@ class RdbSaver:
     """Runs one save at a time: `begin` and then `run` in the background, or `save_now`.
 
     The file is replaced atomically. After a failure or crash, it holds the previous snapshot or the new one.
+    `waiting` is always the client that is blocked until it gets the reply, if there is one.
     """
 
     def __init__(self, server: Server, log: Log, disk: Disk) -> None:
@@ -85,7 +86,7 @@ class RdbSaver:
             self._failed(error)
             self._reply(waiting, CommandError(f"ERR {error}"))
             return None
-        server.keyspace.copies.add(self._running, CopyJob.SAVE)
+        server.keyspace.copies.add(self._running, CopyJob.SAVE)  # so eviction ignores its memory
         self._limit = CopyLimit(server.context, CopyJob.SAVE)
         writer = self._running.writer
         if writer.is_process:
@@ -192,6 +193,7 @@ class RdbSaver:
         return True
 
     def _tell_cluster(self) -> None:
+        """Let the replicas know that our files will reach the current replication offset."""
         if self.server.cluster is not None:
             self.server.cluster.snapshot_taken()
 
@@ -208,7 +210,8 @@ class RdbSaver:
     def _succeeded(self, changes: int, copied: int) -> None:
         """Record a successful save.
 
-        `changes` is `Keyspace.changes` at its start. `copied` is the size of the keys written early.
+        `changes` is `Keyspace.changes` at its start. `copied` is the size in bytes of the keys that were
+        written early, because a command was about to change them.
         """
         state = self.server.rdb
         now = self.disk.system.steady_ms() // 1000

@@ -1,4 +1,7 @@
-"""Slice sizes for saving and loading, and the pauses between slices."""
+"""Slice sizes for saving and loading, and the pauses between slices.
+
+A *slice* is the part of a file that is encoded or loaded at once. A pause lets the node serve its clients.
+"""
 
 from __future__ import annotations
 

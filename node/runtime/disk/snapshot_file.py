@@ -1,4 +1,8 @@
-"""Writes a snapshot to a temporary file in the background, for BGSAVE and BGREWRITEAOF."""
+"""Writes a snapshot to a temporary file in the background, for BGSAVE and BGREWRITEAOF.
+
+There is no fork. The encoder runs in the node, a slice at a time, and encodes a key early if a command is
+about to change it. Such keys wait in memory until the writer process takes them.
+"""
 
 from __future__ import annotations
 
@@ -75,7 +79,11 @@ class SnapshotFile:
                 raise OSError(self._excess)
 
     async def _flush(self) -> None:
-        """Wait for the final fsync. If it covers the whole file, it may delay other fsyncs for long."""
+        """Wait for the final fsync.
+
+        If it covers the whole file, it may delay other fsyncs for long. `DiskWatch` therefore gets its size,
+        and allows them more time before it declares the disk hung.
+        """
         size = 0 if self._syncs_incrementally else self._taken_bytes
         self._disk.watch.snapshot_bytes += size
         try:

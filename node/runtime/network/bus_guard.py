@@ -24,7 +24,7 @@ class BusGuard:
         self._certificates = certificates
         self._refusals = RefusalLog(log.warning)
         self._pace = trio.CapacityLimiter(HANDSHAKE_STEPS_PER_WAKE)
-        """Limits how many steps of inbound TLS handshakes compute between two turns."""
+        """Limits how many steps of inbound TLS handshakes compute before the clients are served again."""
 
     @property
     def is_on(self) -> bool:
@@ -34,9 +34,10 @@ class BusGuard:
     async def authenticate(
         self, sock: socket.socket, host: str | None
     ) -> tuple[socket.socket, LinkSigner | None]:
-        """Return the socket to use from now on, and the signer if there is a secret.
+        """Return the socket to use from now on, and the signer of its packets if there is a secret.
 
-        `host` is None for an inbound link. The socket is closed on OSError or cancellation.
+        `host` is None for an inbound link. The socket is closed on OSError or cancellation. A peer that has
+        only hung up (ConnectionAbortedError) is not logged.
         """
         peer = f"from {peer_ip(sock)}" if host is None else f"to {host}"
         try:

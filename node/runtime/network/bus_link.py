@@ -40,6 +40,7 @@ class BusLink:
 
     def __init__(self, link_id: int, lock: Lock, drop: Callable[[BusLink], None]) -> None:
         self.id = link_id
+        """Positive for an outbound link, and negative for an inbound one."""
         self._lock = lock
         self._drop = drop
         self.socket: socket.socket | None = None
@@ -47,6 +48,7 @@ class BusLink:
         self.cancel_opening: Callable[[], None] | None = None
         """Set until then."""
         self.signer: LinkSigner | None = None
+        """With `cluster-secret`, this signs the output and verifies the input."""
         self.is_unknown = link_id < 0
         """Whether this is an inbound link that has not carried a packet from a member yet."""
         self.is_closed = False
@@ -57,7 +59,7 @@ class BusLink:
         self.awaits_writable = False
 
     def close(self) -> None:
-        """Close the link now. LinkClosed follows after the current turn."""
+        """Close the link now. The cluster state machine gets the event LinkClosed later, from a task."""
         self._drop(self)
 
     def receive(self) -> bytes:

@@ -8,6 +8,9 @@ Besides `port` and `tls-port`, a cluster node can have three kinds of port:
 
 The nodes of a local cluster may all listen on one plain port. `shared_port/` then has that socket, and
 `unshared_port` returns 0 for it.
+
+The *reactor* (`reactor.py`) is the event loop that serves the clients. A port's `kind` is the session class
+that its clients get.
 """
 
 from __future__ import annotations
@@ -99,7 +102,7 @@ class ClientListeners:
         """Let the reactor accept the clients of a socket without TLS, as sessions of this kind."""
         self._reactor.register(listening, partial(self._accept_without_tls, kind, listening))
         if kind is ServerSession:
-            self._reactor.client_listeners.add(listening.fileno())
+            self._reactor.client_listeners.add(listening.fileno())  # the compiled loop may accept these
 
     def _accept_without_tls(self, kind: type[ServerSession], listening: socket.socket) -> None:
         """Accept a batch of clients. If descriptors or memory run out, stop accepting for a moment."""

@@ -3,9 +3,12 @@
 The cluster state machine interprets the packets. A framing error closes the link; a malformed packet is
 dropped. No packet is read or sent before `BusGuard` has authenticated the link.
 
-One poller holds all sockets of the bus, and the reactor calls `serve` whenever that is readable. The events
-of a batch share one turn, so a busy node does less work per packet than an idle one. A link has a task only
-while it looks up a host name or authenticates.
+One poller holds all sockets of the bus, and the clients' event loop calls `serve` whenever that is readable.
+The events of a batch share one *turn*: the state machine steps with each, and then the node performs the
+resulting effects. So a busy node does less work per packet than an idle one.
+
+A link has a task only while it looks up a host name or authenticates. Outbound links have positive IDs from
+the state machine, and inbound links negative ones.
 """
 
 from __future__ import annotations
@@ -181,7 +184,7 @@ class Bus:
         return self._poller.fileno()
 
     def serve(self) -> bool:
-        """Serve one batch of the sockets that are ready. Return whether it was routine."""
+        """Serve one batch of ready sockets. Return whether it was routine (see `cluster_events`)."""
         if not self._ready:
             self._ready = self._poll()
         return self.handler.cluster_events(self._take_batch(self._ready))
@@ -201,6 +204,7 @@ class Bus:
         return ready
 
     def _take_batch(self, ready: _Ready) -> Iterator[Event]:
+        """Yield the events of the next sockets in `ready`, until they have read about `BATCH_BYTES`."""
         self._batch_bytes = 0
         while ready and self._batch_bytes < BATCH_BYTES:
             fd, events, on_ready = ready.popleft()
@@ -236,7 +240,11 @@ class Bus:
             yield self._end(link)
 
     def _identify(self, link: BusLink, message: Message) -> None:
-        """Lift the limits on an inbound link, as far as this packet allows."""
+        """Lift the limits on an inbound link, as far as this packet allows.
+
+        Any valid packet ends its deadline. One from a known node also lifts the limit on the size of packets,
+        and protects the link from being closed to make room.
+        """
         self._silent_until.pop(link, None)
         if message.header is not None and self.handler.is_member(message.header.sender):
             link.is_unknown = False
@@ -262,7 +270,7 @@ class Bus:
 
     def accept(self, sock: socket.socket) -> None:
         """Adopt a connected, non-blocking socket as an inbound link."""
-        if is_kept_for_files(sock, KEPT_FROM_THE_BUS):
+        if is_kept_for_files(sock, KEPT_FROM_THE_BUS):  # the last descriptors are reserved for files
             self._unknown_peers.close_oldest()  # a member tries again, and gets its place
             sock.close()
             return
@@ -276,6 +284,7 @@ class Bus:
             link.close()
 
     def _await_first_packet(self, link: BusLink) -> None:
+        """Set the deadline by which a new inbound link must carry a valid packet, or be closed."""
         seconds = max(FIRST_PACKET_SECONDS, FIRST_PACKET_SECONDS_PER_MEMBER * self.handler.count_members())
         self._silent_until[link] = trio.current_time() + seconds
         if not self._is_watching_silent:
@@ -283,7 +292,10 @@ class Bus:
             self.nursery.start_soon(self._close_silent_links)
 
     async def _close_silent_links(self) -> None:
-        """Runs while a link is silent. Waking at the shortest timeout covers those that come meanwhile."""
+        """Close the links that miss their deadline for a first packet. Runs while any link has one.
+
+        It never sleeps longer than the shortest timeout, so it is also in time for links that come meanwhile.
+        """
         while self._silent_until:
             deadline = min(self._silent_until.values())
             await trio.sleep_until(min(deadline, trio.current_time() + FIRST_PACKET_SECONDS))

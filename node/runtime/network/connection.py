@@ -1,4 +1,7 @@
-"""A client's socket and its unsent output."""
+"""A client's socket and its unsent output.
+
+The server appends replies to `Session.out`. `Session.out_bytes` counts those and the bytes in `unsent`.
+"""
 
 from __future__ import annotations
 
@@ -46,7 +49,7 @@ class Connection:
             is_full = bool(self.unsent)
             self._buffer(out)
             out.clear()
-            return is_full or self.send_rest()
+            return is_full or self.send_rest()  # after a partial send, wait until the socket is writable
         data = out[0] if len(out) == 1 else b"".join(out)
         out.clear()
         try:

@@ -29,7 +29,7 @@ async def dial(host: str, port: int, tls: TlsContext | None, *, source_ip: str =
     """
     stream = await trio.open_tcp_stream(host, port, local_address=source_ip or None)
     sock = socket.socket(fileno=stream.socket.detach())
-    if is_kept_for_files(sock):
+    if is_kept_for_files(sock):  # the last descriptors are reserved for files
         sock.close()
         raise OSError(errno.EMFILE, os.strerror(errno.EMFILE))
     sock.setblocking(False)

@@ -6,18 +6,20 @@ replies has consumed more bytes than that, so we can write again, and then we re
 
 A Shoal target accepts many keys in one RESTORE-KEYS, which is safe to repeat. COMMAND INFO on each new
 connection shows whether the target has that command. The keys of a rejected batch are resent one by one, so
-that each gets its own reply and the acceptable ones are stored. A plain port lists the command too, but
-refuses it, and then gets RESTORE.
+that each gets its own reply and the acceptable ones are stored. A plain port, the proxy for clients
+without cluster support, lists the command too, but refuses it, and then gets RESTORE.
 
 A connection may break after the target has stored keys but before it confirms them. The keys would then exist
 on both nodes, clients would keep writing to them here, and the right values would be unknown. So unconfirmed
 keys are resent once on a new connection, while writes to them are still blocked. A key that already exists on
 the target counts as restored if it has the value that was sent.
 
-A tombstone (`cluster/doubt_log.py`) travels as a RESTORE that has already expired. That deletes the key on
-any server, and unlike DEL it is among the commands that a user for migrations is allowed.
-A conditional one first sends a placeholder without REPLACE. The target accepts that only if it has no copy,
-or an unchanged one (`cluster/imported_keys.py`).
+A key is *in doubt* if an unanswered MIGRATE may have left a copy of it on the target. Once it is deleted
+here, it is a *tombstone* (`node/server/cluster/doubt_log.py`), which travels as a RESTORE that has already
+expired. That deletes the key on any server, and unlike DEL it is among the commands that a user for
+migrations is allowed. A *conditional* one must spare a copy that clients have changed. So it first sends a
+placeholder without REPLACE, which the target accepts only if it has no copy, or an unchanged one
+(`node/server/cluster/imported_keys.py`).
 """
 
 from __future__ import annotations
@@ -115,7 +117,12 @@ class TargetLink:
 
 
 class Exchange:
-    """The state of one MIGRATE's conversation with its target."""
+    """The state of one MIGRATE's conversation with its target.
+
+    `request.is_repeat` means that the target has replaced an earlier one, from which it may have the keys.
+    `request.required_id`, if set, is the node ID that the target must have. `request.doubts` is an encoded
+    command that tells the target which of the keys are in doubt.
+    """
 
     def __init__(
         self, request: MigrateKeys, clock: Callable[[], float], *, is_cluster: bool, pads_listpacks: bool

@@ -1,5 +1,8 @@
 """The event loop for clients: wait for any socket, run the commands of all ready clients, then reply.
 
+One such iteration is a *turn*. Its commands queue *effects*, such as AOF writes, which `finish_turn` performs
+before it replies. The compiled loop skips that method in a *quick* turn, whose commands use nothing but keys.
+
 A task per client would cost a wake-up and a scheduling round per request. Instead, one epoll object holds all
 client sockets. trio waits for it like any other descriptor, so other tasks run between turns.
 `without_epoll.py` stands in for it on other systems. `runtime/native/event_loop.pyx` is the compiled loop.
@@ -107,7 +110,7 @@ class Reactor:
         """Clients that are not read for now."""
         self.epoll = poller or new_poller()
         self.allows_quick_turns = True
-        """Whether the compiled loop may skip `finish_turn` after a simple turn, a *quick* one."""
+        """Whether the compiled loop may run quick turns now. Otherwise each turn is a *full* one."""
         self.is_idle = False
         """If so, the node must see every turn. See `idle_mode.py`."""
         self.before_turn: Callable[[Iterable[tuple[int, int]]], None] | None = None
@@ -186,7 +189,7 @@ class Reactor:
             self._alarm.deadline = min(self._alarm.deadline, deadline)
 
     def ms_until_job(self, jobs: Schedule | None = None) -> int:
-        """How long no job needs a turn. The job's own millisecond counts, so that no timeout is short."""
+        """Return the time until the next job, such as expiry. It adds 1 ms, so no timeout ends early."""
         return max((jobs or self.server.jobs).next_ms() + 1 - self._system.steady_ms(), 0)
 
     def _serve(self, seconds: float, lingers: bool) -> bool:
@@ -219,7 +222,7 @@ class Reactor:
         if self.before_turn is not None:
             self.before_turn(ready)
         server.begin_turn(*self._system.both_ms())
-        busy = server.input.busy
+        busy = server.input.busy  # these have commands left over, and are not read
         received: list[tuple[Session, bytes]] = []
         for fd, events in ready:
             connection = self.connections.get(fd)
@@ -283,7 +286,7 @@ class Reactor:
         server = self.server
         if server.client_limits.deferred:
             self._mute_flooding_clients()
-        if server.durable is None:
+        if server.durable is None:  # durable mode adds a marker, by which replicas confirm the writes
             self.node.perform_effects()
         if server.durable is not None:  # an effect may have turned it on
             server.durable.perform_with_markers(self.node.perform_effects)
@@ -291,7 +294,7 @@ class Reactor:
             server.tracking.broadcast()
         is_steady = server.durable is None or server.durable.allows_quick_turns
         self.allows_quick_turns = is_steady and not self.is_idle
-        if server.import_replies.held:
+        if server.import_replies.held:  # each `sort_output` holds back the replies that await replicas
             server.import_replies.sort_output()
         if server.durable is not None:
             server.durable.sort_output()
@@ -315,7 +318,7 @@ class Reactor:
             self._set_alarm(self._alarm)
 
     def has_memory_to_release(self) -> bool:
-        """Whether quick turns may have piled up propagated writes, discarded data or young objects."""
+        """Whether quick turns may have piled up propagated writes, data to be freed or young objects."""
         keyspace = self.server.keyspace
         is_freeing = bool(keyspace.discarded or keyspace.discarded_values)
         return keyspace.is_propagating or is_freeing or get_count()[0] > END_OF_TURN_THRESHOLD
@@ -440,6 +443,7 @@ class Reactor:
         """Handle EOF. Pending commands still run and get replies, but a blocked client is closed.
 
         A session has `forwarding` if this node is its proxy, and sends its commands to their primaries.
+        One with `upstream` is the proxy's own connection to a primary.
         """
         session = connection.session
         # With `at-least-once-pops`, an orderly close acknowledges the pops whose replies were delivered.
@@ -481,7 +485,7 @@ class Reactor:
         *,
         kind: type[ServerSession] = ServerSession,
     ) -> Session | None:
-        """Adopt a connected, non-blocking socket as a client, or reject it with an error reply."""
+        """Adopt a connected, non-blocking socket as a client, or send an error reply and return None."""
         address = address_of(sock, peer=True)
         seconds = self.server.config.tcp_keepalive
         if seconds and not address.endswith(UNIX_SOCKET_PORT):
@@ -511,6 +515,7 @@ class Reactor:
             return None
         if is_full := server.client_limits.is_full:  # another client may have to make room
             self.finish_turn()
+            # A change of the cluster's shared users or directives must reach even a full node.
             is_full = server.client_limits.is_full and server.gates.shares_state and kind is ServerSession
         session = server.connect(address, local_address, kind)
         if is_full:  # let it in above `maxclients`, as one of the reserved connections
@@ -543,7 +548,7 @@ class Reactor:
         self.server.disconnect(connection.session)
 
     def close_if_at_rest(self, connection: Connection) -> bool:
-        """Close a client, unless that needs a full turn. Return whether it is closed."""
+        """Close a client if that concerns no other client or job: it is *at rest*. Return whether it was."""
         if is_at_rest := self.server.is_at_rest(connection.session):
             self._close(connection)
         return is_at_rest

@@ -1,4 +1,8 @@
-"""Connects the upstreams of the plain port. From then on, the reactor serves them like clients."""
+"""Connects the upstreams of the built-in proxy. From then on, the event loop serves them like clients.
+
+The proxy serves clients without cluster support. An *upstream* is its connection to a primary, and has a
+session of its own, whose `upstream` is told when it opens or closes.
+"""
 
 from __future__ import annotations
 
@@ -115,6 +119,7 @@ class UpstreamConnector:
 
     def _check_room(self) -> None:
         """Raise OSError above `maxclients` upstreams, so that the node keeps descriptors for its files."""
+        # Upstreams are the connections that `server.sessions` does not list.
         upstreams = len(self._reactor.connections) - len(self._server.sessions) + len(self._attempts)
         if upstreams > self._server.config.maxclients:
             raise OSError("the entry has as many links as its maxclients allows")
@@ -123,9 +128,9 @@ class UpstreamConnector:
 def _reset_on_close(sock: socket.socket, *, is_wanted: bool) -> None:
     """Choose whether closing the socket sends a TCP reset.
 
-    An orderly close acknowledges a pop. So an upstream is reset unless its client has closed in order.
-
-    The kernel does that even if this process is killed.
+    With `at-least-once-pops`, an orderly close tells the primary that the client has its popped elements. So
+    an upstream is reset unless its client has closed in order. The kernel does that even if this process is
+    killed.
     """
     with suppress(OSError):
         sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", is_wanted, 0))

@@ -2,7 +2,7 @@
 
 It has the C library return its free pages. With `activedefrag`, a pass moves all keys first, because the
 allocators do not tell which are worth moving. `dataset/native/key_moves.pyx` explains why that helps. Waste
-that an attempt could not remove starts no other attempt.
+that an attempt could not remove starts no other attempt. *Waste* is defined by `_wasted_bytes`.
 """
 
 from __future__ import annotations
@@ -81,7 +81,8 @@ class Defragmenter:
     def _wasted_bytes(self) -> int:
         """Return the resident memory that the startup, the counted memory and the jobs do not explain.
 
-        This includes the clients, because there may be too many to add them up each second.
+        The counted memory is what `maxmemory` limits. The jobs are replication, the AOF and the like. The
+        result includes the clients, because there may be too many to add them up each second.
         """
         memory = self._server.memory
         return max(resident_bytes() - memory.startup_bytes - memory.counted_bytes() - memory.job_bytes(), 0)

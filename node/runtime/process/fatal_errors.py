@@ -38,6 +38,7 @@ class FatalErrors:
     def __init__(self, log: Log, save_acknowledged: Callable[[], None]) -> None:
         self._log = log
         self._save_acknowledged = save_acknowledged
+        """Writes the acknowledged commands that are still in the AOF's buffer."""
         self._reserve = mmap.mmap(-1, RESERVE_BYTES, flags=mmap.MAP_PRIVATE)
         """Address space for the last line. It is never touched, so it takes no memory."""
 

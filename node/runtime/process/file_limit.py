@@ -46,7 +46,8 @@ def limit_clients(config: Config, log: Log, peers: int = 0) -> None:
 def allow_configured_clients(config: Config, peers: int = 0) -> int:
     """Raise the open-file limit to fit `maxclients` and the reserve. Return how many clients fit.
 
-    A node with a plain port may open a link for each client, so there a client counts as two files.
+    `peers` is the number of other nodes. The proxy of a plain port may open a link to a primary for each
+    client, so a node with such a port counts a client as two files.
     """
     files_per_client = 2 if config.cluster_plain_port or config.cluster_plain_tls_port else 1
     reserved = RESERVED_FILES

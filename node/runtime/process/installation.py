@@ -4,8 +4,9 @@ How it arises: a node imports JSON, search, numpy and more on first use, which m
 By then its environment may have been renamed, deleted or upgraded.
 What goes wrong without the rule: the import fails, or puts a module of the new version among the old ones.
 Importing everything at the start would cost every node half again its time and memory.
-The rule: at its start, a node holds every module that it may import later. A module that is still in place
-is imported from there, and any other from the held file. If that fails, so does the import.
+The rule: at its start, a node *holds* every module that it may import later: it maps the file into memory
+(`held_file.py`). A module that is still in place is imported from there, and any other from the held file. If
+that fails, so does the import.
 Why it works: pip, git and `rm` replace or remove a file's name. The file lives on while it is mapped.
 
 The system loads a compiled module only from a path. So that is copied to a temporary folder for a moment,

@@ -9,7 +9,7 @@ from shoal.node.server.config.config import Config
 
 def set_title(config: Config) -> None:
     if config.set_proc_title:
-        # On macOS, it crashes a process that was forked after the import.
+        # Imported late, because on macOS it crashes a process that was forked after the import.
         from setproctitle import setproctitle
 
         setproctitle(process_title(config, sys.argv[0]))

@@ -2,7 +2,7 @@
 
 All nodes hold the same listening sockets. So the port is never free for another program, and a client that
 connects while a node dies only waits in the backlog. Just one node accepts at a time, because the connections
-of an application should have the same entry. That node serves them itself, so there is no further hop.
+of an application should use the same proxy. That node serves them itself, so there is no further hop.
 
 - `request.py`: how `shoal up` and `shoal.Cluster` ask for this.
 - `descriptors.py`: how a node that starts gets the sockets.

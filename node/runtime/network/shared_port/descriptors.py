@@ -1,6 +1,7 @@
-"""The first node opens the shared descriptors, and the others fetch copies through a Unix socket.
+"""Passes the listening sockets of a shared port between the nodes of a local cluster.
 
-That socket is among them. So any running node answers there, and it closes together with the port.
+The first node opens the descriptors, and the others fetch copies through a Unix socket. That socket is among
+them. So any running node answers there, and it closes together with the port.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ class Descriptors(NamedTuple):
     """What all nodes that share a port hold copies of."""
 
     roster: int
-    """A file without a name. See roster.py."""
+    """A file without a name, through which the nodes agree on who accepts. See roster.py."""
     meeting: socket.socket
     """The listening Unix socket at which a new node asks for the copies."""
     listening: list[socket.socket]

@@ -49,7 +49,7 @@ class Certificates:
 
     @property
     def for_slot_migration(self) -> TlsContext | None:
-        """The context for dialing the other side of an atomic migration, or None for plain TCP."""
+        """The context for an atomic migration, the proxy and other peer links, or None for plain TCP."""
         return self.contexts.outbound if uses_tls_to_peers(self._config) else None
 
     def load(self) -> None:

@@ -46,10 +46,11 @@ class TlsClients:
         self._refusals = RefusalLog(log.warning)
         self._handshakes = UnknownPeers(MAX_HANDSHAKES)
         self._pace = trio.CapacityLimiter(STEPS_PER_HANDSHAKE)
+        """Limits how many steps of handshakes compute before the established clients are served again."""
 
     def accept(self, sock: socket.socket, *, kind: type[ServerSession] = ServerSession) -> None:
         """Start the handshake on a connected, non-blocking socket."""
-        if is_kept_for_files(sock):
+        if is_kept_for_files(sock):  # the last descriptors are reserved for files
             self._handshakes.close_oldest()
             sock.close()
             return

@@ -114,7 +114,7 @@ class TlsContext(ssl.SSLContext):
         """Take over a non-blocking socket and run the handshake. Close it on OSError or cancellation.
 
         `host` is the name that an outbound connection asks for (SNI). `pace` limits how many handshakes
-        compute between two turns.
+        compute before the event loop serves its clients again.
         """
         is_server = self.protocol == ssl.PROTOCOL_TLS_SERVER
         with plain:
