@@ -22,6 +22,7 @@ class AofWriter:
     def __init__(self, annotation: bytes = b"", *, pads_listpacks: bool = False) -> None:
         self._pads_listpacks = pads_listpacks
         self._parts = [annotation]
+        """The buffered output. It begins with `annotation`, which is encoded already."""
         self._database = _NO_DATABASE
         self._after_keys: list[Command] = []
         """The commands of module data that must follow all keys. `end` writes them."""
@@ -41,7 +42,10 @@ class AofWriter:
                 self._write(0, argv)
 
     def own_data(self, database: int, data: ModuleData) -> None:
-        """Write a plug-in's data that belongs to one database, and to no key."""
+        """Write a plug-in's data that belongs to one database, and to no key, such as a search index.
+
+        The prefix OWN_DATA tells the loader that a command is for the selected database's data.
+        """
         for argv in data.commands():
             self._write(database, (OWN_DATA, *argv))
 
@@ -87,7 +91,8 @@ def commands_for(
 ) -> Iterator[Command]:
     """Return the commands that create a key that does not exist.
 
-    A type without such commands gets a RESTORE. `listpack.py` explains the padding of its payload.
+    A type without such commands gets a RESTORE. `pads_listpacks` gives a stream in its payload the form that
+    Redis up to 8.2 and Valkey 8 read (see `dataset/structures/listpack.py`).
     """
     commands = codec_of(value).commands(key, value)
     if commands is None:

@@ -162,6 +162,7 @@ def _encode_hash(value: HashValue, dialect: Dialect) -> Encoded:
     if dialect.for_valkey:
         return _counted(rdb.VALKEY_EXPIRING_HASH - rdb.VALKEY_OFFSET, value, fields)
     earliest = value.expiries.next_ms() or 0
+    # Redis's form begins with the earliest expiry, to which those of the fields are relative.
     return rdb.EXPIRING_HASH, chain((earliest.to_bytes(8, "little") + encode_length(len(value)),), fields)
 
 
@@ -197,7 +198,10 @@ def _encode_stream(value: Stream, dialect: Dialect) -> Encoded:
 
 
 def _module_commands(key: bytes, value: ModuleValue) -> Iterator[Command] | None:
-    """Return a module value's commands, or None for one RESTORE. Its generator starts at once."""
+    """Return a module value's commands, or None for one RESTORE.
+
+    The generator is advanced at once, so that it captures the value before a command can change it.
+    """
     commands = value.commands(key)
     return None if commands is None else started(commands)
 

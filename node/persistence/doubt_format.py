@@ -17,7 +17,7 @@ CONDITIONAL: frozenset[str] = frozenset()
 
 
 def format_keys(author: str, doubts: Doubts) -> bytes:
-    """Join a node ID and the keys with commas. A key is in hexadecimal, and colons append its shards."""
+    """Join the ID of the writing node and the keys with commas: `author,hexkey:shard:shard,...`."""
     entries = [":".join([key.hex(), *sorted(shards)]) for key, shards in doubts.items()]
     return ",".join([author, *entries]).encode()
 

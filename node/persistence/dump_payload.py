@@ -76,7 +76,11 @@ def dumps_in_steps(value: Value) -> bool:
 
 
 def dump_in_steps(value: Value, max_bulk_bytes: int) -> Generator[None, None, bytes]:
-    """Like `dump`, for a value that may have gigabytes. Raises CommandError if RESTORE could not take it."""
+    """Like `dump`, for a value that may have gigabytes. Raises CommandError if RESTORE could not take it.
+
+    Each `yield` lets the server run other commands. A module's value pauses only if it is large, and declares
+    that it may change while it is saved.
+    """
     payload = BytesIO()  # it gives its contents away without a copy
     checksum = 0
     version = version_for(value)

@@ -3,6 +3,10 @@
 It begins with a 64-bit id: nine characters of six bits, then ten bits of version. Items follow, each after a
 number that tells its kind, and 0 ends them. So a reader can skip data that it does not understand.
 
+Writers yield the encoding in *pieces*. An empty piece is a *pause*: it only lets the caller serve clients.
+`Saved` is a plug-in's value or other data, whose `save` yields its items. `Pages` is a long string in parts,
+which is compressed if it is mostly zeros.
+
 Source: `moduleTypeEncodeId` and the `RM_Save*` functions of Redis 7.0.
 """
 
@@ -70,7 +74,7 @@ def decode_id(number: int) -> tuple[str, int]:
 def started(steps: Iterator[T]) -> Iterator[T]:
     """Run a generator up to its first `yield` now, and return an iterator over all its items.
 
-    A value that `saves_while_changing` captures its contents before that `yield`.
+    A value that may change during its save (`saves_while_changing`) captures its contents before that.
     """
     return chain(list(islice(steps, 1)), steps)
 
@@ -84,7 +88,8 @@ def encode_saved(saved: Saved, string: StringEncoder, first: Iterable[Item] = ()
 def encode_own(saved: Saved, string: StringEncoder, database: int, when: int) -> Iterator[bytes]:
     """Encode the data of one database: IN_DATABASE, its number, the version, and then the usual items.
 
-    The id has version 0. So earlier releases skip the data, and name its type in the log and in a restore.
+    `when` is BEFORE_KEYS or AFTER_KEYS, and is the first of those items. The id has version 0. So earlier
+    releases skip the data, and name its type in the log and in a restore.
     """
     first = IN_DATABASE, database, saved.saved_version(), when
     return _pieces(encode_id(saved.type_name, 0), chain(first, saved.save()), string)

@@ -35,9 +35,10 @@ def encode_batch(strings: StringBatch, *, compress: bool) -> bytes:
 
 
 def decode_batch(data: bytes, position: int) -> tuple[StringBatch, Sequence[Value | None], int]:
-    """Read some of the keys that start at a position, possibly none. Also returns where they end.
+    """Read some of the keys that start at a position, possibly none.
 
-    The compiled version also reads values other than short strings; see `EntryBatch.values`.
+    Returns the keys with their short strings, a list with None for each key, and the position after them. In
+    that list, the compiled version also returns values other than short strings; see `EntryBatch.values`.
     """
     strings = StringBatch()
     start = position

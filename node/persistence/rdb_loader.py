@@ -76,7 +76,11 @@ class RdbLoader:
                 self._keyspace.set_module_data(self._keyspace.module_data | {type(event): event})
 
     def _add_batch(self, batch: EntryBatch) -> None:
-        """Store a batch at once, or key by key if the database has observers that must see each key."""
+        """Store a batch at once, or key by key if the database has observers that must see each key.
+
+        A value of None stands for the key's short string in `strings`. The observers, such as search indexes,
+        select keys by the class of their values, so any string can represent it.
+        """
         index, strings, values = batch
         if self._database(index).observes_loaded(b"" if value is None else value for value in values):
             self.apply(batch.entries())

@@ -138,7 +138,10 @@ class RdbReader:
         self.keeps_encodings = False
         """Whether to fill `encodings`."""
         self.encodings: dict[tuple[int, bytes], list[bytes]] = {}
-        """By database and key: the type byte and the input of each module value. The caller removes them."""
+        """By database and key: the type byte and the input of each module value. The caller removes them.
+
+        The target of a slot migration uses them to propagate such a value without encoding it again.
+        """
         self._encoding: list[bytes] | None = None
         """The entry of `encodings` for the value that is being read."""
         self._verify_checksum = verify_checksum
@@ -328,7 +331,11 @@ class RdbReader:
             raise RdbError(f"unknown opcode {opcode}")
 
     def _add_migration(self, read: Callable[[], Handoff | None]) -> None:
-        """Report another server's migration in the auxiliary field that Shoal has for its own."""
+        """Report a slot migration of Redis or Valkey in the auxiliary field that Shoal has for its own.
+
+        `read` parses the record into a `Handoff`, Shoal's form of it, or returns None if it needs no action.
+        Each event lists all migrations so far, so the last value of the field is complete.
+        """
         try:
             handoff = read()
         except ValueError as error:
@@ -369,7 +376,7 @@ class RdbReader:
         self._data_owner = 0
         if when == IN_DATABASE:  # three more items follow (see `encode_own`)
             _, self._data_owner, _, version, _, when = [source.length() for _ in range(6)]
-        load_type(name)
+        load_type(name)  # a built-in module registers its classes only on first use
         cls = DATA_CLASSES.get((name, when == AFTER_KEYS))
         if cls is None or (cls.skips_other_versions and version not in cls.versions):
             self._events.append(SkippedData(name))

@@ -62,9 +62,10 @@ def encode_stream(
     pads_listpacks: bool = False,
     kind: int = rdb.STREAM_2,
 ) -> Iterator[bytes]:
-    """Encode a stream, one node or a few pending entries per step. `listpack.py` explains padding.
+    """Encode a stream, one node or a few pending entries per step.
 
-    `kind` is the object type, STREAM_2 or STREAM_5.
+    `kind` is the object type, STREAM_2 or STREAM_5. `pads_listpacks` selects the form that Redis up to 8.2
+    and Valkey 8 read (see `dataset/structures/listpack.py`).
     """
     # A trim can leave a node with only deleted entries, and Redis 8.8 refuses data with such a node.
     nodes = [node for _, chunk in stream.nodes.chunks for node in chunk if node.offsets]
@@ -330,7 +331,7 @@ def _key_and_listpack(source: RdbSource) -> tuple[int, bytes]:
         raise RdbError("a stream's node has no id for a key")
     blobs: list[bytes] = []
     if IS_COMPILED:
-        read_elements(source, blobs, 1, False)
+        read_elements(source, blobs, 1, False)  # a faster `source.string()`, which may decline
     return int.from_bytes(key, "big"), blobs[0] if blobs else source.string()
 
 

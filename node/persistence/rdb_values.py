@@ -87,6 +87,7 @@ class ValueReader:
         items = self._items
         while self._remaining:
             if IS_COMPILED and read_element in (_string, _member_and_score):
+                # The fast path leaves at least one element for the lines below.
                 self._remaining -= read_elements(source, items, self._remaining - 1, kind == rdb.SORTED_SET)
             before = source.position
             try:
@@ -103,7 +104,7 @@ class ValueReader:
 
 
 def load_type(name: str) -> None:
-    """Import a lazy type. If that fails, the data is refused and the node goes on."""
+    """Import the built-in module that declares this type, if any. A failure only refuses the data."""
     try:
         import_type(name)
     except ImportError as error:

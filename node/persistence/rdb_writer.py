@@ -37,7 +37,7 @@ else:
     from shoal.node.persistence.rdb_batches import encode_batch
 
 _PAUSE_BYTES = 16 * 1024
-"""What a piece without bytes takes from a snapshot's budget."""
+"""The size that an empty piece reports. A module yields one after work without output."""
 
 
 class RdbWriter:
@@ -110,7 +110,10 @@ class RdbWriter:
         self._parts += (_AUX, encode_string(rdb.OPTIONAL_DATA), encode_string(encoded))
 
     def add_batch(self, database: int, strings: StringBatch) -> int:
-        """Like `add` for each key, but faster."""
+        """Like `add` for each key, but faster.
+
+        Returns their size in bytes as a measure of work, so at least their size before compression.
+        """
         entries = self._select(database) + encode_batch(strings, compress=self._compress)
         self._keep(entries)
         return max(len(entries), strings.size)
@@ -118,7 +121,8 @@ class RdbWriter:
     def add_from(self, database: int, cursor: KeyCursor, budget: int, max_bytes: int) -> tuple[int, int]:
         """Write some of the cursor's next keys with compiled code. Returns their number and their size.
 
-        It stops at the budget, and before an object with more than `max_bytes` of memory.
+        It stops after about `budget` bytes, and before an object with more than `max_bytes` of memory. The
+        pure implementation writes none here, and leaves them to the other `add` methods.
         """
         if not IS_COMPILED:
             return 0, 0
@@ -209,6 +213,7 @@ class RdbWriter:
         self._parts += (*self._after_keys, _END)
         covered = self.take()  # this completes the checksum
         self._parts = [covered, self._checksum.to_bytes(8, "little")]
+        # The caller has yet to take these bytes, which must not be summed again.
         self._with_checksum = False
 
     def take(self) -> bytes:

@@ -61,7 +61,7 @@ class ReceivedKeys(NamedTuple):
 def unpack(arguments: Sequence[bytes], decoded: Mapping[bytes, Value] = {}) -> ReceivedKeys:
     """Decode the arguments after the command name. Raises CommandError if any is corrupt.
 
-    `decoded` has the values of some keys already.
+    `decoded` has the values that the caller has decoded already, by key.
     """
     *covered, checksum = arguments
     if len(arguments) % 3 != _TRAILING_ARGUMENTS or covered[-1] not in (_REPLACE, _KEEP):

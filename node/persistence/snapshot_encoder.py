@@ -14,6 +14,7 @@ class SnapshotEncoder:
     """Encodes the dataset as it was when this object was created, whatever changes between steps.
 
     Call `step` until `done`, or call `stop`: until then, the keyspace reports every change to the snapshot.
+    That takes the place of a fork: a key that is about to change is written early, or copied.
     """
 
     def __init__(
@@ -62,7 +63,8 @@ class SnapshotEncoder:
         """Start a snapshot in RDB format, with `auxiliary` fields such as redis-ver in its header.
 
         `for_valkey` and `pads_listpacks` default to the keyspace's settings. A diskless full sync uses the
-        remaining options: it may leave out keys or functions, and it appends `end_mark`.
+        remaining options: it may leave out keys or functions, and it appends `end_mark`. `RdbWriter` explains
+        the options of the format.
         """
         if for_valkey is None:
             for_valkey = keyspace.saves_for_valkey

@@ -60,7 +60,10 @@ def _groups(key: bytes, stream: Stream) -> Iterator[Command]:
 
 
 def _restore_empty(key: bytes, stream: Stream, groups: dict[bytes, ConsumerGroup]) -> Command:
-    """Return the RESTORE of a stream with these groups and no entries."""
+    """Return the RESTORE of a stream with these groups and no entries.
+
+    It also has the counters and limits for idempotent producers. `_producers` adds their messages later.
+    """
     empty = Stream()
     empty.groups.update(groups)
     empty.entries_added = stream.entries_added
