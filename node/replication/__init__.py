@@ -2,6 +2,7 @@
 
 - `history.py`: replication IDs and the offset, which decide whether a partial resync is possible. Start here.
 - `ancestry.py`: compares two copies of a dataset, to tell which writes one of them lacks.
+- `timeline.py`: the age of a dataset, which tells which of two copies is newer.
 - `backlog.py`: the last bytes of the replication stream.
 - `stream.py`: encodes writes for the replication stream and the AOF.
 - `psync_client.py`: the replica's side of the handshake. `snapshot_framing.py` finds the end of a snapshot

@@ -26,7 +26,7 @@ class Segment(NamedTuple):
     tail: int = 0
     """The number of writes after `end`, whose offsets are unknown. An AOF has them after a crash."""
     marker: tuple[int, ...] = ()
-    """In durable mode, the numbers of the term and of the last marker."""
+    """In durable mode, the numbers of the term and of the last marker, the entry that numbers the writes."""
 
     @property
     def has_writes(self) -> bool:
@@ -45,8 +45,8 @@ class Loss(NamedTuple):
     """Writes that one copy lacks. A number is 0 if it is unknown."""
 
     writes: int = 0
-    size: int = 0
     """The number of write commands."""
+    size: int = 0
     """In bytes of the replication stream."""
     is_partial: bool = False
     """Whether more writes are missing, which could not be measured."""
@@ -55,6 +55,7 @@ class Loss(NamedTuple):
 
 
 POSSIBLE = Loss(is_certain=False)
+"""Writes may be missing, but the records cannot tell."""
 UNMEASURED = Loss()
 """Writes are certainly missing, but their amount is unknown."""
 

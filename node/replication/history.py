@@ -45,6 +45,7 @@ class History:
         self.initial_replid = replid
         """The ID with which the dataset began, on whichever node. Empty if that is unknown."""
         self.timeline = Timeline()
+        """When the dataset was last written, and which periods it may have missed (see timeline.py)."""
         self.ancestry_fields: Callable[[], dict[bytes, bytes]] = dict
         """Returns the auxiliary fields with the dataset's earlier IDs (see ancestry.py)."""
         self.on_backlog = on_backlog
@@ -79,7 +80,8 @@ class History:
     def restart(self, replid: str, min_offset: int = 0) -> None:
         """Start a history that no replica shares, under a new ID and without a backlog.
 
-        Writes that were not counted invalidate old offsets.
+        This is needed after writes that have not advanced the offset, because the old position no longer
+        identifies the data. The offset is raised to at least `min_offset`.
         """
         self.replid = replid
         self.offset = max(self.offset, min_offset)

@@ -3,6 +3,9 @@
 PING, AUTH and the REPLCONFs are pipelined. PSYNC follows the last reply, because a primary refuses it while
 output is pending. The primary then starts a partial resync or a full sync.
 
+A primary ignores a `REPLCONF capa` that it does not know. So Shoal's own additions to the handshake travel as
+capabilities, some with a value after a prefix.
+
 Source: Redis's replication documentation, and PSYNC as implemented in Redis 7.0.
 """
 
@@ -18,12 +21,9 @@ from shoal.support.lazy_dataclasses import dataclass
 
 MAX_LINE_BYTES = 64 * 1024
 READS_PADDED = b"padded"
-"""The capability of reading both forms of listpacks."""
+"""The capability of reading both forms of listpacks, which differ between Redis 8.2 and 8.8."""
 READS_REDIS_8 = b"rdb12"
-"""A capability: the replica announces a Valkey version, but also reads Redis 8's RDB format.
-
-Other primaries ignore capabilities that they do not know.
-"""
+"""A capability: the replica announces a Valkey version, but also reads Redis 8's RDB format."""
 READS_REDIS_8_8 = b"rdb14"
 """The same for the values that came with Redis 8.8, such as arrays."""
 READS_FORK = b"fork-offset"
@@ -35,13 +35,13 @@ EXPECTS_SHARD = b"shard-id="
 HAS_DATABASES = b"databases="
 """The same for the replica's `cluster-databases`, if that is not 1."""
 HAS_WHOLE_DATABASES = b"whole-databases"
-"""The capability of a replica with `cluster-whole-databases yes`."""
+"""The capability of a replica with `cluster-whole-databases yes`: a database above 0 is on one shard."""
 READS_OWN_DATA = b"own-data"
 """The capability of a cluster node that keeps the search indexes of whole databases."""
 HAS_ANCESTRY = b"ancestry="
 """Precedes the replica's ancestry, which a primary that has restarted empty compares with its files."""
 HAS_STAMP = b"stamp="
-"""The prefix of a capability with the last stamp of the replica's data."""
+"""The prefix of a capability with the stamp of the replica's data: the epoch and time of its last writes."""
 TRIES_LOGIN = b"trial-login"
 """A capability that is refused unless the client may send PSYNC."""
 PROMISED_TERM = b"durable-term="
@@ -82,7 +82,7 @@ class Introduction:
     term: str = ""
     """In durable mode, the only term in which the replica may follow."""
     ancestry: bytes = b""
-    """The encoded ancestry of the replica's data (see ancestry.py)."""
+    """The encoded ancestry of the replica's data: its replication IDs so far (see ancestry.py)."""
     stamp: bytes = b""
     """The last stamp of that data (see timeline.py)."""
 
