@@ -1,4 +1,7 @@
-"""Fills the command table by importing every module that declares commands."""
+"""Fills the command table by importing every module that declares commands.
+
+`MODULES` are the built-in modules, such as JSON and search. They register themselves like plug-ins.
+"""
 
 from __future__ import annotations
 
@@ -26,7 +29,7 @@ def load() -> None:
     for package in MODULES:
         import_module(f"{package}.declarations")
         listed = PLUG_IN_NAMES[package]
-        PLUG_INS[listed] = PLUG_INS.pop(listed)  # the order must not depend on what was imported before
+        PLUG_INS[listed] = PLUG_INS.pop(listed)  # MODULE LIST must not depend on the order of imports
 
 
 def import_handlers(package: str) -> None:
@@ -41,6 +44,7 @@ def yield_to_plug_ins() -> None:
     """Remove each built-in module with a type that a plug-in has declared.
 
     Its commands would create values that are saved under the type's name, and then loaded by the plug-in.
+    `LAZY_TYPES` maps a type's name to the Python module that declares it.
     """
     for cls in (*VALUE_CLASSES.values(), *DATA_CLASSES.values()):
         if cls.is_built_in or (source := LAZY_TYPES.get(cls.type_name)) is None:
@@ -51,6 +55,7 @@ def yield_to_plug_ins() -> None:
 
 
 def _remove(package: str) -> None:
+    """Unregister a module's commands, and its name and INFO section unless another package shares those."""
     for name in [name for name, spec in COMMANDS.items() if is_from(spec, package)]:
         del COMMANDS[name]
     listed = PLUG_IN_NAMES.pop(package, None)
@@ -60,6 +65,7 @@ def _remove(package: str) -> None:
 
 
 def _import_all(name: str) -> None:
+    """Import a module, or a package and all below it. Of a package with `declarations`, import only that."""
     for directory in getattr(import_module(name), "__path__", []):
         files = sorted(os.listdir(directory))  # much faster than `pkgutil`
         for file in _DECLARATIONS.intersection(files) or files:

@@ -92,7 +92,7 @@ class CommandParser:
         self.at_boundary = True
         """Whether the next read begins a command, and may use the fast parsers."""
         self.awaits_login = False
-        """Whether only `restricted` keeps it from being at a boundary."""
+        """Whether the next read begins a command, but `restricted` forbids the fast parsers."""
         self.awaited = 0
         """While the start of a command is set aside, the least number of bytes that it lacks. Otherwise 0."""
 
@@ -269,7 +269,10 @@ def parse_short(data: bytes) -> Arguments | None:
 
 
 def _parse_lines(data: bytes) -> tuple[list[Arguments], bytes]:
-    """Return the leading commands whose arguments contain no CRLF, and the remainder."""
+    """Return the leading commands whose arguments contain no CRLF, and the remainder.
+
+    This replaces hiredis for a read with a header that `_find_odd_header` has found.
+    """
     parts = data.split(b"\r\n")
     commands: list[Arguments] = []
     at = 0
