@@ -99,7 +99,7 @@ _VIEW_CHANGES = frozenset({TopologyChanged, ClusterStateChanged})
 
 
 class KeyCounts:
-    """The state machine's view of the dataset."""
+    """Answers the state machine's questions about the dataset. It implements `cluster.settings.Dataset`."""
 
     def __init__(self, context: ServerContext, replication: Replication) -> None:
         self._context = context
@@ -128,15 +128,19 @@ class KeyCounts:
         return any(segment.has_writes for segment in self._replication.positions.segments())
 
     def has_compared(self, replica_id: str) -> bool:
+        """Whether a PSYNC has shown this replica's position, so that `is_behind` need not estimate it."""
         return self._replication.positions.has_compared(replica_id)
 
     def is_behind(self, replica_id: str, offset: int) -> bool:
+        """Whether this node's dataset is older than that of a replica which reports this offset."""
         return self._replication.positions.is_behind(replica_id, offset)
 
     def ancestry(self) -> str:
+        """Return each replication ID under which the dataset was written, with its offsets, as text."""
         return format_segments(self._replication.positions.segments()).decode()
 
     def may_discard(self, drain: Drain) -> bool:
+        """Whether this node may delete its keys, now that its shard has given all slots and keys away."""
         return self._replication.last_copy.may_discard(drain)
 
 
@@ -214,7 +218,7 @@ class ClusterMode:
         self._attach()
 
     def _attach(self) -> None:
-        """Let the parts that were created earlier reach the machine, and copy its view to the gates."""
+        """Let the parts that were created earlier reach the machine, and set the flags for commands."""
         self._replication.psync_server.tell_cluster = self.step
         self._context.cluster = self.machine
         self.update_gates()
@@ -283,6 +287,7 @@ class ClusterMode:
         """After a restart, delay serving while a replica is still loading data that may be newer."""
         if self.loading_replicas is None:
             return
+        # `may_yield`: this primary has only the data of its files, so a replica with newer data may lead.
         may_wait = self._replication.stamps.may_yield and not self.view.state_ok
         unheard = [node for node in self.view.myself.replicas if may_wait and not node.data_received_ms]
         if self.loading_replicas.ask(unheard):
@@ -404,6 +409,7 @@ class ClusterMode:
                 answer = Status(effect.text.encode())
                 if effect.is_error:
                     raise CommandError(effect.text)
+            # Without a backlog, there is no replication stream that could carry the open slots.
             elif self._context.gates.has_backlog or not isinstance(effect, ReplicateOpenSlots):
                 self._context.effects.append(effect)
         return answer

@@ -17,6 +17,7 @@ def decommission(context: ServerContext, cluster: ClusterMode, shared: SharedSta
     # Only a node without functions and indexes can join a cluster again.
     context.keyspace.functions = ()
     context.keyspace.set_module_data({})
+    # The runtime then replaces the data files, before it saves nodes.conf.
     cluster.has_obsolete_files = True
     _disconnect_subscribers(context)
     context.log(Level.NOTICE, "This node has left the cluster, and can be stopped.")

@@ -86,6 +86,7 @@ def doubts_for(target: Node, context: ServerContext, keys: Iterable[bytes]) -> b
 
 
 def _owns_or_imports(view: ClusterView, slot: int) -> bool:
+    """Whether this node owns a slot, or is receiving it key by key or in an atomic migration."""
     if view.slot_owner[slot] is view.myself or slot in view.importing:
         return True
     return any(not handoff.is_export and handoff.slots >> slot & 1 for handoff in view.handoffs.values())
@@ -136,11 +137,13 @@ class DoubtLog:
         """Settle the keys of slots that have left in another way, for example atomically."""
         cluster = self._context.cluster
         gates = self._context.gates
+        # Only the keys of a migrating slot can come into doubt after a crash.
         if self._sent and cluster is not None and not cluster.view.migrating:
             self._sent.clear()
         if not self._keys.by_slot or cluster is None:
             return
         myself = cluster.view.myself
+        # Settling adds to the replication stream, which only a primary may do, and not during a pause.
         if not (myself.is_primary and gates.is_primary) or gates.pause.until_ms or gates.loading:
             return
         for slot, keys in list(self._keys.by_slot.items()):

@@ -24,6 +24,7 @@ def check_no_database_stays(
     slot = request.slot
     if view.slot_owner[slot] is not view.myself or request.node == view.myself.id:
         return
+    # The first is always database 0. The others have this slot as their home slot.
     for database in context.keyspace.moving_with(1 << slot)[1:]:
         # With `at-least-once-pops`, an unacknowledged pop may yet push its elements back.
         if len(database) or database.has_definitions or context.pops.in_database(database.index):

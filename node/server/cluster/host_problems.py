@@ -1,4 +1,4 @@
-"""Records problems of the disk and the clock in the cluster's history."""
+"""Records problems of the disk and the clock in the history that CLUSTER EVENTS returns."""
 
 from __future__ import annotations
 
@@ -27,6 +27,7 @@ class HostProblems:
             self._record_disk_error(f"cannot write the AOF: {context.gates.aof_error}")
         if self._aof.state is AofMode.WAITING and not self._aof.last_rewrite_ok:
             self._record_disk_error(f"cannot create the AOF: {self._aof.rewrite_error}")
+        # The difference between the Unix time and the monotonic clock changes only if the former is set.
         offset_ms = context.bus_ms - context.keyspace.steady_ms
         jump_ms = 0 if self._clock_offset_ms is None else offset_ms - self._clock_offset_ms
         self._clock_offset_ms = offset_ms

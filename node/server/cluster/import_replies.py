@@ -73,7 +73,11 @@ class ImportReplies:
             self.held.setdefault(session, deque())
 
     def sort_output(self) -> None:
-        """Take this turn's replies out of `outgoing`, and put back those that need not wait any longer."""
+        """Hold the new replies of these connections, and release those that need not wait any longer.
+
+        This runs in each turn of the event loop, before the runtime sends the output of the sessions in
+        `outgoing`.
+        """
         for node_id, position in list(self.lagging.items()):
             if node_id not in self.journal.replicas_behind(position):
                 del self.lagging[node_id]
@@ -120,6 +124,7 @@ class ImportReplies:
             self._context.run_later(session)  # it may have stopped because of its unsent output
 
     def next_deadline_ms(self) -> int | None:
+        """Return the monotonic time at which `time_out` is due, or None if no reply is held."""
         return min((batches[0].deadline_ms for batches in self.held.values() if batches), default=None)
 
     def time_out(self) -> None:

@@ -1,6 +1,8 @@
 """Starts the migrations and resets that bring a cluster to the shards and replicas of `cluster-layout`.
 
 `cluster/layout/controller.py` plans these steps.
+
+An *export* is the source's side of an atomic slot migration, and a `Job` is its status (see `migration/`).
 """
 
 from __future__ import annotations

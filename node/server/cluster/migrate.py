@@ -107,7 +107,11 @@ class KeysInFlight:
         """The `id` of each request whose keys are protected. Two of them never share a key."""
 
     def begin(self, request: MigrateKeys) -> None:
-        """Hold writes to the keys and ask the runtime to send them."""
+        """Hold writes to the keys and ask the runtime to send them.
+
+        `slot_target` is set if the keys leave with their migrating slot. They are then recorded first, so
+        that after a crash it is known that the target may have copies.
+        """
         self._protected.add(id(request))
         gates = self._context.gates
         gates.set_migrating_keys(gates.migrating_keys.union(request.names))
@@ -129,6 +133,7 @@ class KeysInFlight:
         """Allow writes to these keys again, and serve the clients that are blocked on them."""
         gates = self._context.gates
         gates.set_migrating_keys(gates.migrating_keys.difference(keys))
+        # A request, such as a script, has kept further MIGRATEs back until no key at all was in flight.
         if gates.holds_migrate and not gates.migrating_keys:
             gates.holds_migrate = False
         self._blocked_on_keys.release()
@@ -146,6 +151,7 @@ class KeysInFlight:
 
     def _successor_of_target(self, request: MigrateKeys) -> Node | None:
         """The replica that has replaced the target, if there is one."""
+        # `towards` is the node to which the slot was migrating when the keys were sent there.
         if self._context.cluster is None or request.towards is None:
             return None
         target = self._context.cluster.view.migrating.get(key_slot(request.names[0]))
@@ -176,7 +182,11 @@ class KeysInFlight:
             self._doubt_log.add(unanswered, request.slot_target)
 
     def finish(self, request: MigrateKeys, restored: Sequence[bytes], error: str | None) -> None:
-        """Delete the keys that the target confirmed, reply to MIGRATE and resume the held writes."""
+        """Delete the keys that the target confirmed, reply to MIGRATE and resume the held writes.
+
+        `restored` has the confirmed keys, and `error` is the reply if the transfer has failed. The runtime
+        calls this when it has finished sending.
+        """
         database = request.session.db
         held = self.is_held(request)
         should_delete = not request.copy and bool(restored)

@@ -47,6 +47,9 @@ class Outage:
         """Start, continue or end the outage, and retry the delayed commands if anything has changed.
 
         Call this on each tick, and before any command runs under changed conditions.
+
+        Besides a cluster that is down, the outages are those of durable mode, in which replicas confirm each
+        write: a write could not be confirmed now, or the primary must not serve its data at all.
         """
         gates = self._context.gates
         view = self._view
@@ -74,11 +77,13 @@ class Outage:
         was_delaying = gates.delays_clients
         seemed_replaced = self.seems_replaced
         is_short = self._update_timers()
+        # `serves_any_slot` holds on a single shard that has all slots, while none is moving.
         gates.delays_clients = is_short and gates.serves_any_slot
         has_become_long = was_delaying and not gates.delays_clients
         is_newly_replaced = self.seems_replaced and not seemed_replaced
         if has_become_long or is_newly_replaced:
             gates.has_refused_command = False
+            # If `why_unavailable` has no reason, writes get NOREPLICAS, so disconnect only afterwards.
             self._is_disconnect_deferred = not why_unavailable(self._context, is_write=True)
             if not self._is_disconnect_deferred:
                 self._disconnect("the outage has lasted too long")

@@ -88,9 +88,11 @@ class PeerLink:
             self.closed(str(error))
 
     def sent(self, size: int) -> None:
+        """Note that the socket has taken `size` bytes of the queued output."""
         self.unsent_bytes -= size
 
     def closed(self, reason: str) -> None:
+        """Mark the link as failed, and keep the first reason. Its owner must still close it."""
         self.error = self.error or reason
 
     # --- called by its owner -----------------------------------------------------------------------
@@ -119,7 +121,7 @@ class PeerLinks:
         self.by_id: dict[int, PeerLink] = {}
 
     def connect(self, peer: Node, credentials: tuple[bytes, ...] = (), *, is_trial: bool = False) -> PeerLink:
-        """Open a link, and send its login.
+        """Open a link, and send its login: AUTH with `credentials`, or else with this node's own.
 
         A trial logs in as a replica would, to find out whether the peer would let this node replicate.
         """

@@ -1,4 +1,7 @@
-"""Keeps the compiled dispatcher's table of slots, `Gates.served`, in line with the view."""
+"""Keeps the compiled dispatcher's table of slots, `Gates.served`, in line with this node's cluster state.
+
+A set of slots is an integer with one bit for each.
+"""
 
 from __future__ import annotations
 
@@ -37,6 +40,7 @@ class ServedSlots:
             return
         changed = (owned ^ before[0]) | (replicated ^ before[1]) | (leaving ^ before[2])
         highest = changed.bit_length() - 1
+        # A key-by-key reshard changes one slot at a time, which needs no search for ranges.
         is_single = changed == 1 << highest
         # A later level overrides an earlier one.
         for level, slots in (

@@ -62,6 +62,7 @@ def apply_config(config: Config, settings: ClusterSettings) -> ClusterSettings:
     settings.seeds = tuple(map(parse_seed, config.cluster_seeds))
     # Otherwise a layout of one or two shards could not fail over.
     settings.replicas_vote |= settings.runs_layout_controller
+    # As under Sentinel, a replica with priority 0 is never promoted.
     settings.replica_no_failover |= config.cluster_single_shard and not config.replica_priority
     tcp_port = config.cluster_announce_port
     tls_port = config.cluster_announce_tls_port

@@ -44,6 +44,7 @@ class SlotReleases:
                 self._blocked.end_wait_soon(session, self._reply(wait.slot, wait.target))
 
     def _reply(self, slot: int, target: Node | None) -> Reply:
+        """Return OK if the slot now belongs to `target`, or else the error for a release that has failed."""
         if self._view.slot_owner[slot] is target:
             return OK
         return CommandError(f"ERR Slot {slot} was not reassigned: the new owner has not confirmed it")

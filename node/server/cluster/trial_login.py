@@ -44,7 +44,7 @@ class TrialLogin:
         self._link.send(encode_command((b"REPLCONF", b"capa", TRIES_LOGIN)))
 
     def poll(self) -> LoginTried | None:
-        """Return the result once it is known."""
+        """Return the result once it is known, or else None. An empty problem means that the login works."""
         if (link := self._link) is None:
             return None
         errors = (str(reply) for reply in link.input if isinstance(reply, hiredis.ReplyError))

@@ -4,6 +4,9 @@ The source is LEAVING once it has paused the slots and may have granted them to 
 target has claimed them, and TRIMMING while it deletes its copy. The target is ARRIVING while it receives
 keys, ACCEPTED once it has the grant, and DISCARDING while it deletes its copy after a failure. The copy of a
 node that does not own the slots is hidden from clients.
+
+The work is a generator (`Steps` in `job.py`), which yields the most milliseconds until it should run again. A
+`Job` is the status that operators see, and the `Journal` saves and replicates the handoffs.
 """
 
 from __future__ import annotations
@@ -75,6 +78,7 @@ class Completion:
                     yield delay_ms
                     if handoffs.get(job.name) is not handoff:
                         break
+        # A successful import ends with a snapshot, if snapshots are this node's only files.
         if job.state is State.GRANTED and not job.is_export:
             self._snapshots.note_import(job.slots)
             yield from self._snapshots.save(job)
@@ -112,6 +116,7 @@ class Completion:
             yield from self._journal.confirm_handoffs()
             if self._journal.may_claim(handoff):
                 self._journal.claim(handoff.slots)
+        # The cluster's state machine drops the handoff once both shards have seen the claim.
         yield WAIT if self._journal.handoffs.get(handoff.name) is handoff else AT_ONCE
 
     def _delete_copy(self, job: Job, handoff: Handoff) -> Steps:
@@ -132,7 +137,11 @@ class Completion:
         self._journal.drop(handoff.name)
 
     def _delete_hidden(self, database: Database, slots: int) -> Steps:
-        """Delete the hidden keys of these slots, yielding to clients after each time slice."""
+        """Delete the hidden keys of these slots, yielding to clients after each time slice.
+
+        A slot is skipped as soon as it is no longer hidden, because its keys are then in use. `filed_under`
+        turns the home slot of a database above 0 into all slots, since such a database moves as a whole.
+        """
         context = self._context
         until_ns = context.clock_ns() + SLICE_NS
         hidden = database.filed_under(hidden_slots(self._view))
@@ -208,12 +217,17 @@ class Completion:
         """Serve the slots again, including any that a target claimed before it was lost."""
         view = self._view
         job.decide(State.FAILED, "Connection lost before the target took the slots", ErrorCode.INTERRUPTED)
+        # These are the slots that the target's shard holds in our view, or that have no owner.
         if orphaned := handoff.slots & (peer_shard(view, handoff).slots | ~view.assigned_bits):
             self._journal.claim(orphaned)
         self._journal.drop(handoff.name)
 
     def _ask(self, job: Job, handoff: Handoff) -> Generator[int, None, bool]:
-        """Whether the target's shard will never take the slots."""
+        """Whether the target's shard will never take the slots.
+
+        It sends OUTCOME to that shard's primary. An ERR reply shows a server that lacks this request. Raises
+        MigrationError if there is no usable answer.
+        """
         me = self._view.myself
         target = peer_shard(self._view, handoff).primary
         if target is None or target is me:
@@ -245,6 +259,7 @@ def _has_valkey_refused(link: PeerLink, handoff: Handoff, source: str) -> Genera
     target = lines.get(link.peer.id.encode())
     if target is None or not target[2].startswith(b"myself,master"):
         return False
+    # In a line of CLUSTER NODES, the slots follow eight other fields.
     matches = filter(None, map(_match_range, lines.get(source.encode(), [])[8:]))
     ranges = [(int(match[1]), int(match[2] or match[1])) for match in matches]
     return not handoff.slots & ~ranges_to_bits((first, last) for first, last in ranges if first <= last)

@@ -1,4 +1,9 @@
-"""The source's side of an atomic slot migration, until it grants the target the right to claim the slots."""
+"""The source's side of an atomic slot migration, until it grants the target the right to claim the slots.
+
+The source sends a snapshot of the slots, then the writes made meanwhile, and pauses the slots for the last
+ones. Its `Handoff` is the stage of the migration, which `journal.py` saves in nodes.conf and on the replicas.
+Methods that return `Steps` are generators, which yield the most milliseconds until their next step.
+"""
 
 from __future__ import annotations
 
@@ -77,6 +82,7 @@ class Exporter(Transfer):
 
     @property
     def _copy_bytes(self) -> int:
+        """The memory that counts against `maxmemory-copies`: the snapshot's and the unsent output."""
         return self._unsent_bytes + (0 if self._snapshot is None else self._snapshot.held_bytes)
 
     @property
@@ -103,6 +109,7 @@ class Exporter(Transfer):
         job = self.job
         yield from peer_calls.await_login(link)
         highest = self._databases[-1].index
+        # A database above 0 moves as a whole with the slot that routes it, so the target must have it too.
         needs = (protocol.DATABASES, b"%d" % (highest + 1)) if highest else ()
         request = protocol.request(protocol.ESTABLISH, job.source, job.name, job.slots, *needs)
         reply = yield from peer_calls.call(link, request)
@@ -115,6 +122,7 @@ class Exporter(Transfer):
         self._link = link
         self._target_is_shoal = reply.startswith(protocol.OK_FROM_SHOAL)
         if not self._target_is_shoal:
+            # Valkey cannot read a RESTORE of a hash with expiring fields in Redis's format.
             self._context.keyspace.restores_as_commands = True
         elif reply != protocol.reply_from(job.target, protocol.OK_FROM_SHOAL):
             raise MigrationError(
@@ -153,6 +161,7 @@ class Exporter(Transfer):
         """Send keys for one turn. In a large value, active clients then get as much time as that took."""
         context = self._context
         began_ns = context.clock_ns()
+        # Tests set this directive to prolong the snapshot.
         is_slowed = context.config.rdb_key_save_delay > 0
         is_throttled = self._have_clients_run() and self.job.buffered_bytes <= UNTHROTTLED_ABOVE_BYTES
         until_ns = began_ns + (SLICE_NS if is_throttled else IDLE_SLICE_NS)
@@ -196,6 +205,7 @@ class Exporter(Transfer):
                 yield WAIT
             yield from self._journal.wait_for_replicas()
             allowed = self._context.config.slot_migration_max_failover_repl_bytes
+            # With -1, the slots are paused however many writes are left.
             is_close = allowed < 0 or self.job.buffered_bytes <= max(allowed, PAUSE_BELOW_BYTES)
             if is_close and not self._has_new_definitions:
                 break
@@ -220,7 +230,9 @@ class Exporter(Transfer):
         target = self._peer
         while self._context.gates.migrating_keys or not target.shard_id or self._has_unfinished_work():
             yield WAIT  # MIGRATE has yet to delete its keys, or the target has only just joined
+        # The target's claim counts only with an epoch above that of the handoff.
         # Valkey takes a new epoch only if its own is not the greatest, so we cannot expect one.
+        # Below `floor_epoch`, the fencing table would reject the handoff as outdated.
         oldest_epoch = max(view.myself.config_epoch, view.fencing_table.floor_epoch)
         epoch = view.current_epoch if self._target_is_shoal else oldest_epoch
         for database in self._whole_databases:
@@ -316,6 +328,7 @@ class Exporter(Transfer):
         while link.input:
             self._note_input()
             match link.input.popleft():
+                # Each message begins with CLUSTER SYNCSLOTS.
                 case [_, _, protocol.ACK | protocol.CAPA, *_]:
                     pass
                 case [_, _, protocol.FAIL, bytes(reason)]:

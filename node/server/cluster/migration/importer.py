@@ -1,6 +1,8 @@
 """The target's side of an atomic slot migration, until the source grants it the right to claim the slots.
 
-The keys stay hidden from clients until that claim, which `completion.py` makes.
+The keys stay hidden from clients until that claim, which `completion.py` makes. The `Handoff` is the stage of
+the migration, which `journal.py` saves in nodes.conf and on the replicas. Methods that return `Steps` are
+generators, which yield the most milliseconds until their next step.
 """
 
 from __future__ import annotations
@@ -60,7 +62,11 @@ class Importer(Transfer):
         self._handoff = Handoff(job.name, Stage.ARRIVING, job.slots, source.id, source.shard_id)
 
     def attach(self, session: Session, databases: int, is_suspended: Callable[[], bool]) -> None:
-        """Accept the source's connection. No key is stored until the handoff is on disk."""
+        """Accept the source's connection. No key is stored until the handoff is on disk.
+
+        The source may write to the databases below number `databases` that move with the slots. Compiled code
+        runs its writes through `session.importing`, unless `is_suspended` says that they must wait.
+        """
         assert self._session is None
         self._session = session
         self._loader.begin(each for each in self._databases if each.index < databases)
@@ -71,6 +77,7 @@ class Importer(Transfer):
             count_input=self._count_input,
         )
         session.no_evict = True
+        # The source already stores these values, so the limits on a client's input must not reject them.
         session.parser.limit(ULONG_MAX, ULONG_MAX)
         self._start(State.RECEIVING)
         self._journal.write(self._handoff)
@@ -144,6 +151,7 @@ class Importer(Transfer):
 
         The handoff stays, so that `Completion` deletes the keys.
         """
+        # Only Shoal sends an RDB header, or announces the size of the slots.
         if self._loader.is_from_shoal or self.job.total_bytes:
             reason = append_code(self.job.message or "cancelled", self.job.error_code or ErrorCode.FAILED)
             self._send(protocol.FAIL, reason.encode())
@@ -188,6 +196,7 @@ class Importer(Transfer):
             self.job.total_bytes = max(parse_integer(argv[4]) or 0, 0)
             self._check_fits()
         elif tuple(argv[:-1]) == INHERIT:
+            # These are keys of which an unanswered MIGRATE may have left an old copy on a third shard.
             self._loader.inherit_doubts(argv[-1])
         elif kind not in (protocol.ACK, protocol.CAPA):
             self._messages.append([kind, *argv[3:]])

@@ -50,6 +50,7 @@ class Job:
 
     name: str
     slots: int
+    """A bit set."""
     source: str
     target: str
     is_export: bool
@@ -63,13 +64,16 @@ class Job:
     obstacle: str = ""
     """What keeps the job from ending, if that needs an operator's attention."""
     disk_obstacle: str = ""
+    """Set while the job waits for a snapshot that this node or the target has failed to save."""
     is_grant_unanswered: bool = False
-    """Whether this process has sent the grant, and the target has not replied to OUTCOME since."""
+    """Whether this process has let the target claim the slots, and it has not replied to OUTCOME since."""
     started_ms: int = -1
     updated_ms: int = 0
     acked_ms: int = 0
+    """When the other node was last heard."""
     ended_ms: int = -1
     pause_ms: int = 0
+    """How long the slots were paused for the change of owner. This is a duration."""
     total_keys: int = 0
     total_bytes: int = 0
     """The memory of the slots at the start. A target knows it only if the source announces it."""

@@ -2,6 +2,10 @@
 
 A restarted or promoted primary continues from there. So before a step that it cannot undo, a migration waits
 until the disk and all working replicas have its handoff and its data.
+
+A *working* replica is one that is not marked FAIL. In durable mode, replicas also confirm each write, by the
+sequence number of a *marker* that the primary adds to the stream (`replication/marker_log.py`). Methods that
+return `Steps` are generators, which yield the most milliseconds until their next step.
 """
 
 from __future__ import annotations
@@ -89,6 +93,7 @@ class Journal:
         """On a primary, send the handoffs to the replicas if they have changed."""
         text = self._text
         stream = self._stream
+        # A manual failover or a shutdown freezes the stream, so that its offset stands still.
         if text == self._context.published_handoffs or stream.is_frozen:
             return
         self._context.published_handoffs = text
@@ -143,10 +148,12 @@ class Journal:
 
     @property
     def save_error(self) -> str:
+        """Why nodes.conf could not be saved the last time, or an empty string."""
         return self._cluster.save_error
 
     @property
     def awaits_fsync(self) -> bool:
+        """Whether a change of the handoffs is not yet fsynced in nodes.conf."""
         return self._cluster.awaits_fsync
 
     @property
@@ -175,6 +182,7 @@ class Journal:
         replicated = self.wait_for_replicas()
         next(replicated, None)  # the replicas work while the disk does
         is_requested = False
+        # An AOF that is still being created is not `is_whole`, so an fsync would not make it loadable.
         while aof.state is not AofMode.OFF and not (aof.is_whole and aof.synced >= position):
             is_under_way = is_requested and aof.pending_fsyncs
             if aof.is_whole and not aof.error and not is_under_way:

@@ -1,4 +1,7 @@
-"""How a migration waits for another node. These functions raise MigrationError."""
+"""How an atomic slot migration waits for another node. These functions raise MigrationError.
+
+Those that wait are generators, which yield the most milliseconds until their next step.
+"""
 
 from __future__ import annotations
 

@@ -63,7 +63,11 @@ def message(*args: bytes) -> bytes:
 
 
 def request(kind: bytes, sender: str, name: str, slots: int, *more: bytes) -> bytes:
-    """Encode ESTABLISH, EXPORT or OUTCOME."""
+    """Encode ESTABLISH, EXPORT or OUTCOME.
+
+    `sender` is this node's ID, `name` identifies the migration, and `slots` is a bit set. Only EXPORT is sent
+    by the target.
+    """
     role = b"TARGET" if kind == EXPORT else b"SOURCE"
     bounds = [b"%d" % slot for pair in ranges_of(slots) for slot in pair]
     return message(kind, role, sender.encode(), b"NAME", name.encode(), b"SLOTSRANGE", *bounds, *more)

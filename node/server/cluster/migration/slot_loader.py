@@ -85,6 +85,7 @@ class SlotLoader:
         """Load the next part of the snapshot, and return its number of keys."""
         before = self._rdb.loaded
         reader = self._rdb.reader
+        # `_encode_event` may pass a value on in the encoding in which it came.
         reader.keeps_encodings = self._propagation.is_wanted
         try:
             events = [each for each in reader.feed(part) if isinstance(each, RdbEntry | EntryBatch)]
@@ -115,6 +116,7 @@ class SlotLoader:
             if entry.spec.name == "SELECT" and (number := parse_integer(argv[1])) in self.databases:
                 self.session.db = self._keyspace.databases[number]
                 return
+            # MIGRATE counts as a write, but would send keys elsewhere.
             is_write = entry.changes_data and entry.spec.name != "MIGRATE"
             if not (is_write and self._slots >> slot_of_write(entry, self.session.db, argv) & 1):
                 raise CommandError(

@@ -5,6 +5,9 @@ between commands and after the effects of the previous step.
 
 A migration can roll back until the source grants the target the right to claim the slots. After that, it is
 completed from its `Handoff`, which is saved in nodes.conf and on the replicas.
+
+A `Job` is a migration's status on this node. It is an *export* on the source and an *import* on the target. A
+set of slots is an integer with one bit for each.
 """
 
 from __future__ import annotations
@@ -93,6 +96,7 @@ class SlotMigrations:
         self._importers: dict[Job, Importer] = {}
         self._paused_since: dict[Job, int] = {}
         self._lacks_replica_since: dict[Job, int] = {}
+        """For each migration, since when a replica has been silent."""
         cluster.topology_watchers.append(self.wake)
         journal.on_primary_finished = self._snapshots.schedule
         self._discard_unsaved_imports()
@@ -275,7 +279,11 @@ class SlotMigrations:
 
     @property
     def is_suspended(self) -> bool:
-        """Whether the dataset must not be read or changed now."""
+        """Whether the dataset must not be read or changed now.
+
+        The causes are a pause of clients, a busy script, loading, and a primary whose data may be outdated:
+        either durable mode says so, or it has restarted and acts as failed until it is replaced.
+        """
         gates = self._context.gates
         return bool(
             gates.pause.until_ms
@@ -345,7 +353,11 @@ class SlotMigrations:
             self._observe_writes()
 
     def _finish(self, job: Job, reason_if_not_moved: str, code: ErrorCode = ErrorCode.FAILED) -> None:
-        """Set a migration's final state, log it, and trim the list of finished migrations."""
+        """Set a migration's final state, log it, and trim the list of finished migrations.
+
+        An outcome that is already decided stands. Otherwise the job has succeeded if it is past its grant and
+        the target's shard has the slots, and has failed with the given reason and code if not.
+        """
         context = self._context
         target = self._view.nodes.get(job.target)
         self.running.pop(job).close()
@@ -390,7 +402,7 @@ class SlotMigrations:
         slots = 0
         for job in self._exporters:
             slots |= job.slots
-        self._propagation.flush()
+        self._propagation.flush()  # buffered writes must reach the exports that existed when they ran
         self._propagation.export = self._collect if slots else None
         self._context.gates.exported_slots = slots
         self._cluster.update_gates()

@@ -33,7 +33,10 @@ LARGE_BYTES = 1024 * 1024
 
 
 class SlotSnapshot:
-    """The keys of some slots as they were when this object was created. Call `close` in the end."""
+    """The keys of some slots as they were when this object was created. Call `close` in the end.
+
+    `slots` is a bit set. Without `as_rdb`, as for Valkey, everything is encoded as commands.
+    """
 
     def __init__(self, keyspace: Keyspace, slots: int, *, as_rdb: bool) -> None:
         self._commands = _CommandSink()
@@ -47,6 +50,7 @@ class SlotSnapshot:
 
     @property
     def held_bytes(self) -> int:
+        """The memory of the output that `step` has yet to return, and of the values kept for the snapshot."""
         as_rdb = 0 if self._rdb is None else self._rdb.held_bytes
         return as_rdb + self._commands.held_bytes + self._iterator.held_bytes
 
@@ -85,7 +89,7 @@ class _SlotIterator(SnapshotIterator):
 
 
 class _CommandSink:
-    """Writes keys as the commands that create them."""
+    """Writes keys as the commands that create them. It returns or yields the size of each write in bytes."""
 
     def __init__(self) -> None:
         self._parts: list[bytes] = []
@@ -102,6 +106,7 @@ class _CommandSink:
         return self.write_chunks(database, chunks)
 
     def add_own_data(self, database: int, commands: Iterator[Command]) -> None:
+        """Write the commands that recreate a database's module data, each wrapped in OWN-DATA."""
         for argv in commands:
             self._write(database, encode_command((OWN_DATA, *argv)))
 

@@ -28,6 +28,7 @@ class Snapshots:
 
     @property
     def are_needed(self) -> bool:
+        """Whether snapshots are this node's only files: it has `save` rules, and no AOF."""
         config = self._context.config
         return bool(config.save) and not config.appendonly
 
@@ -42,6 +43,7 @@ class Snapshots:
         The header of that snapshot may still mark the keys as a partial copy, which nobody serves.
         """
         keyspace = self._context.keyspace
+        # Database 0 is spread over the slots. Each of the others moves as a whole with one slot.
         spread, *whole = keyspace.moving_with(slots)
         if any(map(len, whole)) or any(map(spread.count_in_slot, slots_of(slots))):
             keyspace.changes += 1

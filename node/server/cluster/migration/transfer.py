@@ -68,6 +68,7 @@ class Transfer(ABC):
             self._send(protocol.ACK)
 
     def _count_flushes(self) -> int:
+        """Return how often the moving databases have been flushed. Any change fails the migration."""
         return sum(database.flushes for database in self._databases)
 
     def _note_input(self) -> None:

@@ -25,6 +25,7 @@ from shoal.support.error_texts import KnownError
 READS = -1
 WRITES = -2
 LONG_LANES = range(16)
+"""The lanes, or connections to one node: one for short reads, one for writes, and these for long queries."""
 
 
 class Channel:
@@ -46,6 +47,7 @@ class Channel:
         self.link.send(encode_commands(handshake))
 
     def __len__(self) -> int:
+        """Return the number of unanswered requests."""
         return len(self._requests)
 
     def ask(self, request: ShardRequest) -> None:
@@ -122,6 +124,7 @@ class Channel:
             return f"ERR The answer of {address} exceeds client-query-buffer-limit"
         if self._requests:
             oldest, asked_ms = self._requests[0]
+            # `gather` is the query that a request belongs to. It is abandoned once nobody waits for it.
             if oldest.gather.is_abandoned and oldest.gather.query.may_be_long and len(self) == 1:
                 return "TRYAGAIN The query has ended"  # closing the connection ends the shard's work
             if oldest.gather.is_abandoned and now_ms - asked_ms > reply_timeout_ms(context):

@@ -39,6 +39,7 @@ class _Waiting(NamedTuple):
     session: Session | None
     """None for a timer."""
     blocked: Blocked | None
+    """The client's wait. If its session no longer has this one, the client has left."""
     is_write: bool
 
 
@@ -145,6 +146,7 @@ class ShardQueries:
         return min(max(due_ms - now_ms, 1), MAX_RETRY_MS)  # a failover causes no event here
 
     def _send_due(self, gather: ScatterGather) -> None:
+        """Send the requests of a query that are due: the first ones, and later those to be retried."""
         for request in gather.next_requests(self._view, self._context.keyspace.steady_ms):
             self._channels.ask(request, is_write=self._waiting[gather].is_write)
 

@@ -7,6 +7,9 @@ is asked again. The source of an open slot also lists its keys. The target is as
 leaves them out.
 Why it is right: the keys of an open slot move only from the source to the target. So a key that the source
 did not list was already on the target, and is still there when the target answers.
+
+An *open* slot is one that is migrating key by key. A set of slots is an integer with one bit for each. A
+query that `allows_partial` merges whatever has arrived, so it does not wait for a failed shard.
 """
 
 from __future__ import annotations
@@ -52,6 +55,7 @@ class ScatterGather:
         self._last_polled_ms = now_ms
         self._longest_stall_ms = 0
         self._patterns = readable, writable
+        """The client's ACL key patterns, which each shard applies."""
         self.answers = Answers()
         self.error: CommandError | None = None
         """Why an answer is missing for good."""
@@ -66,6 +70,7 @@ class ScatterGather:
         self._targets: dict[int, str] = {}
         """The unasked slots whose source has just answered, each with the id of its target."""
         self._answered_keys: dict[int, list[bytes]] = {}
+        """For each open slot, the keys that its source has answered for."""
         self._commands: dict[Node, Sequence[bytes]] = {}
         """For the nodes that need the command of an earlier release."""
         self._problem = ""
@@ -73,11 +78,13 @@ class ScatterGather:
 
     @property
     def is_done(self) -> bool:
+        """Whether no slot is unasked or unanswered, or an error has ended a query that needs all answers."""
         has_failed = self.error is not None and not self.query.allows_partial
         return has_failed or not (self._unasked or self._asked)
 
     @property
     def must_retry(self) -> bool:
+        """Whether some slots are in no request, and have yet to be asked."""
         return bool(self._unasked)
 
     def is_running_on_shards(self, now_ms: int) -> bool:

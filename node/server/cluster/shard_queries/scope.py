@@ -65,6 +65,7 @@ class Scope:
             return 0
         slots = view.myself.slot_bits | (view.importing_bits if self.is_asking else 0)
         slots = without(slots & self.slots, context.gates.paused_slots)
+        # The answer must list the keys of each migrating slot, so those that do not fit are left for a retry.
         room = MAX_LISTED_KEYS
         for slot in slots_of(slots & view.migrating_bits):
             if (count := database.count_in_slot(slot)) > room:
@@ -88,7 +89,11 @@ class Scope:
         return is_in_scope
 
     def answer(self, context: ServerContext, part: Callable[[], Reply]) -> Reply:
-        """Return the covered slots; each open one with its target and its keys here; and the answer."""
+        """Return the covered slots; each open one with its target and its keys here; and the answer.
+
+        `part` computes the answer from this node's keys. The listed keys include the deleted ones of which
+        the target may have an old copy (`tombstones`), so that it does not answer for those.
+        """
         assert context.cluster is not None
         view = context.cluster.view
         database = context.keyspace.databases[0]

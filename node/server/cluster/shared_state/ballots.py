@@ -40,7 +40,7 @@ class Ballots:
         return claim if claim is not None and claim.value == _BEGUN else None
 
     def claim(self, losses: int) -> Entry:
-        """Claim a ballot above all known counters.
+        """Claim a ballot above all known counters. `losses` is how often this change has had to give way.
 
         Of claims at the same time, the one that has lost most often wins. So no node starves.
         """

@@ -7,6 +7,9 @@ won, each restart would undo what is shared.
 The rule: a node notes what it has started with, or has written itself. Another value at a member's next start
 is an edit. It is in force on that node at once, because it may be what lets the node reach the others. Then
 it becomes a shared change, with a deduplication entry, so that other nodes with that edit do not repeat it.
+
+An *entry* is the versioned value of one user or directive in the table that all nodes share (`entries.py`).
+Its `counter` is its version, its key is a kind and a name, and an empty value means that it is deleted.
 """
 
 from __future__ import annotations
@@ -44,6 +47,7 @@ def _digest(key: Key, value: Value) -> bytes:
 
 
 def _dedup_key(key: Key, value: Value) -> Key:
+    """Return the key of the entry which says that this value of a user or directive has been shared."""
     return DEDUP, b" ".join([*key, _digest(key, value)])
 
 
@@ -101,8 +105,10 @@ class ConfigEdits:
         for kind, name, seen_counter, *digests in (part.split(b" ") for part in baseline.value):
             self._seen_dedups[kind, name] = int(seen_counter)
             before[kind, name] = digests
+        # A user that only the baseline has was removed from the files, which is an edit too.
         for key in sorted(self.configured.keys() | {key for key in before if key[0] == USER}):
             value = self.configured.get(key, ())
+            # A new `acl-pubsub-default` changes how the same line is read, and must not look like an edit.
             if key[0] == USER and value and baseline.cause != self._pubsub_default:
                 value = self._users.read_again(key[1], baseline.cause) or value
             digests = before.get(key, [_ABSENT])
@@ -301,6 +307,7 @@ class ConfigEdits:
         parts = []
         has_acl_file = bool(self._context.config.aclfile)
         for key in sorted({*self.configured, *self._pending, *self._seen_dedups, *(self._rewritten or ())}):
+            # An unshared edit keeps its former digests, so that the next start finds it again.
             digests = set(self._pending.get(key) or [_digest(key, self.configured.get(key, ()))])
             if self._rewritten is not None and not (key[0] == USER and has_acl_file):
                 digests.add(_digest(key, self._rewritten.get(key, ())))

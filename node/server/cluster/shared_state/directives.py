@@ -1,4 +1,7 @@
-"""Replicates configuration directives to all nodes, each with its value as CONFIG GET prints it."""
+"""Replicates configuration directives to all nodes, each with its value as CONFIG GET prints it.
+
+An *entry* is a directive's versioned value in the table that the nodes share (`entries.py`).
+"""
 
 from __future__ import annotations
 

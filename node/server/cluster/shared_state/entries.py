@@ -66,6 +66,7 @@ def decode(data: bytes) -> list[Entry]:
         while (words := reader.gets()) is not False:
             kind, name, counter, author, cause, *value = words
             entries.append(Entry(kind, name, int(counter), author, cause, tuple(value)))
+        # Encoding them again reveals a truncated last entry, at which the reader just stops.
         if b"".join(map(Entry.encode, entries)) == data:
             return entries
     except (hiredis.ProtocolError, TypeError, ValueError):
@@ -114,6 +115,7 @@ class EntryTable:
         return True
 
     def clear(self) -> None:
+        """Drop all entries. `version` is not reset, so a later table never repeats an earlier one's."""
         self.entries = {}
         self.added_in = {}
         self._encoded = {}

@@ -36,7 +36,7 @@ class SharedLibraries:
         self._copies: dict[bytes, bytes] = {}
         """The code of other nodes' local libraries. One is loaded if its name is free."""
         self.are_current = False
-        """Whether no entry can be older than what this node has got as a replica."""
+        """Whether this primary has caught up, so that no entry is older than what it got as a replica."""
         self._matching: tuple[bytes, ...] | None = None
         """The libraries of the keyspace, when they last matched the entries."""
 
@@ -78,6 +78,7 @@ class SharedLibraries:
         self.reconcile()
 
     def values(self) -> dict[Key, Value]:
+        """Return the code of each loaded library, shared or not, in the form of an entry's value."""
         return {(LIBRARY, name): (each.code,) for name, each in self._functions.libraries.items()}
 
     def set_copies(self, copies: dict[bytes, bytes]) -> None:
@@ -137,6 +138,7 @@ class SharedLibraries:
         if error:
             self._load_each(copies)
         self._propagation.propagate_recorded()
+        # Any successor would make these changes too, so they do not show that our data is newer.
         self._propagation.stream.shared_changes += self._context.keyspace.changes - changes
         self._matching = self._context.keyspace.functions
 

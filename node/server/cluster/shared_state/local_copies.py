@@ -6,6 +6,8 @@ The rule: a node that is in no shard copies them as it catches up, which is befo
 key. For each name that it lacks, it takes what at least half of the primaries have. The copies stay local.
 A node whose configuration has users copies none from the others' configuration. Its own may be the newer one,
 and a user that was taken out of it would be handed from node to node for ever.
+
+An *entry* is the versioned value of a shared name (`entries.py`). Copies use the same record, with version 0.
 """
 
 from __future__ import annotations
@@ -90,6 +92,7 @@ class LocalCopies:
         users = []
         for copy in copies:
             if copy.kind == USER:
+                # A dedup entry has the value from some node's edited files (`config_edits.py`).
                 latest = dedups.get(copy.key, copy)
                 users.append(copy._replace(value=edited_user(copy, latest.value)))
         self._users.apply(users)

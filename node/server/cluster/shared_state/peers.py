@@ -76,6 +76,7 @@ class Peer:
         self.ended_round = 0
         """The round of the last request that has ended, also by an error or a timeout."""
         self.answered_round = 0
+        """The round of the last request that the peer has answered."""
         self.ended_ms = 0
         self.retry_at_ms = 0
         self.failures = 0
@@ -145,6 +146,7 @@ class Peers:
         """
         view = self._view
         own = view.voter_groups
+        # If the primaries vote, an unassigned slot may belong to a voter that this node has not heard of.
         may_lack_voters = view.voters.is_primaries and view.assigned_bits != ALL_SLOTS
         if not may_lack_voters:
             return own
@@ -158,6 +160,7 @@ class Peers:
         return own
 
     def _voters_digest(self) -> bytes:
+        """Return a hash of the voters, by which two nodes check that they mean the same majority."""
         return sha256(_encode_groups(self._voter_groups())).digest()
 
     # --- rounds ------------------------------------------------------------------------------------
@@ -261,7 +264,11 @@ class Peers:
         return any(peer is None or peer.synced_version < version for peer in peers)
 
     def advance(self, *, is_in_round: bool) -> int | None:
-        """Read the replies, and send what is due. Returns the delay before the next call, or None."""
+        """Read the replies, and send what is due. Returns the delay before the next call, or None.
+
+        With `is_in_round`, a change or a catch-up is waiting. Each peer is then asked without the background
+        delay, until its answer counts for the round.
+        """
         self._follow_view()
         now_ms = self._context.keyspace.steady_ms
         for peer in self._peers.values():
@@ -366,6 +373,7 @@ class Peers:
             self._handle_error(peer, request, str(reply))
             return
         try:
+            # See `answer`. `body` is None if the digests were equal, and `more` follows only TELL_ALL.
             voters, (user, password), save_error, body, *more = reply
             groups = _decode_groups(more[0]) if more else ()
             local = decode(more[1]) if more else None
@@ -394,6 +402,7 @@ class Peers:
         table = self._store.table
         peer.missing_keys = {key for key, entry in table.entries.items() if entry not in theirs}
         if peer.missing_keys:
+            # The peer has our table as it was just before the oldest of the missing entries came.
             peer.synced_version = min(table.added_in[key] for key in peer.missing_keys) - 1
         else:
             peer.synced_version = table.version

@@ -8,6 +8,9 @@ greater counter than any of them has. The reply comes when a majority has saved 
 Why it is right: any two majorities share a node. So a catch-up or a change finds every acknowledged change.
 New voters get the entries in a handover (see `_publish_digest` and handover.py). But a disk can be lost, and
 a catch-up does not wait for a handover between primaries. So each round also awaits all working nodes.
+
+An *entry* is the versioned value of one name (`entries.py`). A *round* asks all peers at once (`peers.py`). A
+*draft* is a change that a node has taken outside any cluster, and that no other node sees (`store.py`).
 """
 
 from __future__ import annotations
@@ -48,6 +51,7 @@ from shoal.node.server.writes.propagation import Propagation
 Plan = Callable[[WriteBatch], Reply]
 """The part of a command that says what it changes. It raises CommandError to change nothing."""
 Steps = Generator[None, None, None]
+"""Work that yields whenever it has to wait for other nodes. `advance` resumes it."""
 
 UNCHANGED = "CLUSTERDOWN Nothing was changed, because no majority shares the state"
 UNCERTAIN = "ERR No majority has saved the change yet, but it may still spread"
@@ -123,6 +127,7 @@ class SharedState:
         self.config_edits.read_users()
         if self._context.config.cluster_shared_state:
             self._turn_on()
+            # Commands on keys get LOADING until `join` finds out whether there is a majority to ask.
             self._context.gates.awaits_shared_state = True
             self._context.gates.shared_state_due_ms = NEVER
 
@@ -197,7 +202,10 @@ class SharedState:
         self.libraries.set_copies({})
 
     def leave_cluster(self, *, drops_libraries: bool = False) -> None:
-        """Turn the cluster's entries into local drafts after a reset, which may keep the node's ID."""
+        """Turn the cluster's entries into local drafts after a reset, which may keep the node's ID.
+
+        With `drops_libraries`, as for a decommissioned node, only users and directives are kept.
+        """
         if self._has_loaded:
             self.store.owner = self._view.myself.id.encode()
             self.has_caught_up = False
@@ -333,6 +341,7 @@ class SharedState:
             self.peers.advance(is_in_round=True)
             if self.peers.has_heard_majority() and not self.peers.awaits_stragglers(ANY_VERSION):
                 break
+            # Commands stop waiting at this deadline. The catch-up goes on.
             if 0 < gates.shared_state_due_ms <= self._context.keyspace.steady_ms:
                 gates.shared_state_due_ms = 0
                 missing = self.peers.describe_missing(ANY_VERSION)
@@ -360,6 +369,7 @@ class SharedState:
         command = session.last_entry
         user = session.user
         assert command is not None
+        # Before the catch-up, the client may have logged in with a password that the cluster has revoked.
         login = None if self.has_caught_up else self.users.copy_of(user)
 
         def permitted_plan(batch: WriteBatch) -> Reply:
@@ -445,6 +455,7 @@ class SharedState:
         if change.is_write and not self.libraries.may_write:
             raise CommandError("TRYAGAIN Nothing was changed, because this node takes no writes now")
         reply = change.plan(batch)
+        # A command passes as the duplicate of another node's only once (see `WriteBatch.repeats`).
         store.unrepeated -= batch.values.keys()
         if claim is None:
             store.add_drafts(batch.entries(0, DRAFT))

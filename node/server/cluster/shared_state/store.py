@@ -4,6 +4,8 @@ How it arises: a node takes changes before it is part of a cluster, and keeps it
 Why it matters: if those were replicated, a new node could replace the cluster's password with its own.
 The rule: they are *drafts*, which no other node sees. A node that has slots when it first catches up is one
 of the initial primaries, and it shares its drafts. Any other node drops them.
+
+An *entry* is the versioned value of one name. Of two for the same name, the greater *wins* (`entries.py`).
 """
 
 from __future__ import annotations
@@ -168,7 +170,10 @@ class Store:
 
 
 class WriteBatch:
-    """The entries that one command will make. It collects them first, so an error changes nothing."""
+    """The entries that one command will make. It collects them first, so an error changes nothing.
+
+    `cause` is a digest of the command, or empty for a change that no client has sent.
+    """
 
     def __init__(self, store: Store, cause: bytes) -> None:
         self._store = store

@@ -1,7 +1,8 @@
 """Replicates ACL users to all nodes.
 
 A user's entry in the shared table has its rules and the digests of its passwords, or nothing if it is
-deleted. A user without an entry is local to its node.
+deleted. A user without an entry is local to its node. To *plan* a command is to collect its changes in a
+`WriteBatch`, which `shared_state.py` then has a majority of the nodes save.
 """
 
 from __future__ import annotations
@@ -52,6 +53,7 @@ def _rule_for(requirepass: bytes) -> bytes:
 
 
 def values_of(users: Mapping[bytes, User]) -> dict[Key, Value]:
+    """Return each user's rules, under the key of its entry."""
     return {(USER, name): tuple(describe_rules(user)) for name, user in users.items()}
 
 
@@ -128,7 +130,10 @@ class SharedUsers:
         return values
 
     def may_replace_default(self, configured: Value, copy: Entry) -> bool:
-        """Whether a copied default user may replace ours: ours is untouched, or agrees with the copy."""
+        """Whether a copied default user may replace ours: ours is untouched, or agrees with the copy.
+
+        A new node copies the unshared users of its peers (`local_copies.py`).
+        """
         return configured == self._initial_default() or edited_user(copy, configured) == copy.value
 
     def _initial_default(self, *rules: bytes) -> Value:
@@ -189,6 +194,7 @@ class SharedUsers:
             raise CommandError("NOPERM Nothing was changed, because this user has lost its rights meanwhile")
 
     def copy_of(self, user: User) -> User:
+        """Return a copy that later changes of the user do not affect, for the `login` of `check_rights`."""
         return user.with_rules((), self._acl.rules)
 
     def check_requirepass(self, password: bytes, default: Entry | None) -> None:
@@ -258,6 +264,7 @@ class SharedUsers:
         acl = self._acl
         users = {entry.name: self._user_of(entry) for entry in entries if entry.value}
         cluster = self._context.cluster
+        # While this node catches up, clients may have logged in with passwords that these entries revoke.
         if cluster is not None and cluster.settings.awaits_shared_state and len(cluster.view.nodes) > 1:
             acl.disconnect_outdated_logins(users)
         acl.update(users, [entry.name for entry in entries if not entry.value and entry.name != DEFAULT])

@@ -46,7 +46,10 @@ def uses_keys(entry: CommandEntry) -> bool:
 
 
 def why_unavailable(context: ServerContext, *, is_write: bool) -> str:
-    """Why this node cannot serve although the shard may, or an empty string."""
+    """Why this node cannot serve although the shard may, or an empty string.
+
+    Two of the reasons come from durable mode, in which replicas must confirm each write.
+    """
     cluster = context.cluster
     gates = context.gates
     assert cluster is not None
@@ -77,6 +80,7 @@ def admit(context: ServerContext, session: Session, entry: CommandEntry, *, is_w
         _log_outage(context, reason)
         session.close_after_reply()
         return False
+    # `outage.py` disconnects the clients after a long outage, if any of them may have got an error.
     if context.gates.lacks_durable_replicas and (is_write or entry.script_at):
         context.gates.has_refused_command = True  # with NOREPLICAS
     if is_replica and is_write:

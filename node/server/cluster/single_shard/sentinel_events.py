@@ -54,7 +54,10 @@ class SentinelEvents:
         self._facts: list[Fact] = []
 
     def publish_changes(self) -> None:
-        """Publish an event for each difference between the shard's state and that of the last call."""
+        """Publish an event for each difference between the shard's state and that of the last call.
+
+        The first call only records the state. After a switch of the primary, its replicas are announced anew.
+        """
         shard = SentinelView(self._context, on_sentinel_port=self._on_sentinel_port)
         if (primary := shard.primary) is None:
             return

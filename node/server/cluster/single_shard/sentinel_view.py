@@ -25,7 +25,10 @@ UNKNOWN_ADDRESS = ("?", 0, 0)
 
 
 def known_view(context: ServerContext) -> ClusterView | None:
-    """Return this node's view of the cluster. At startup, use nodes.conf if it names another primary."""
+    """Return what this node knows of the cluster, or None.
+
+    While its files load, that is the content of nodes.conf, provided that it names another primary.
+    """
     return context.saved_view if context.cluster is None else context.cluster.view
 
 
@@ -77,6 +80,7 @@ class SentinelView:
     def is_down(self, node: Node) -> bool:
         """Whether clients should avoid a node. One that is out of touch cannot vouch for the primary."""
         if self._cluster is None:
+            # This node is still loading its files.
             return node.is_failing or node.is_myself
         if node is not self.primary:
             return node.is_failing

@@ -2,6 +2,10 @@
 
 With `cluster-single-shard`, it does so while its shard has all slots and none is moving (`serves_any_slot`).
 Commands may then span slots, and use databases above 0 (`has_databases`).
+
+The *gates* are the flags that are checked before each command (`state/gates.py`). The *proxy* serves clients
+without cluster support on the plain port, and a *link* is its connection to a primary. A *whole* database is
+one above 0 that a single slot, its home slot, routes (`cluster-whole-databases`).
 """
 
 from __future__ import annotations
@@ -74,7 +78,7 @@ class SingleShard:
         is_replica = gates.serves_any_slot and view.myself.is_replica
         if gates.is_shard_replica != is_replica:
             gates.is_shard_replica = is_replica
-            for session in self._context.sessions.values():
+            for session in self._context.sessions.values():  # their next read must be checked again
                 session.reads_replica = False
         is_unsharded = no_slot_moves and (sole_owner(view) is not None or not view.assigned_bits)
         # If an operator has taken a slot by force, the keys must stay within reach.
