@@ -30,7 +30,11 @@ class Backoff:
         return self.request is request and self.attempts >= _IMMEDIATE_ATTEMPTS
 
     def next_attempt_ms(self, request: Request, queued_bytes: int) -> int:
-        """Return when to retry the queue that begins with `request`."""
+        """Return when to retry the queue that begins with `request`.
+
+        The result is a monotonic time, or `NOW`. `queued_bytes` is the size of all the client's requests. The
+        caller counts the attempts.
+        """
         if self.request is not request:
             self.request = request
             self.attempts = 0

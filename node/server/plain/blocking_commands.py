@@ -1,4 +1,8 @@
-"""Keeps a blocking XREAD, WAIT and WAITAOF correct across a failover."""
+"""Keeps a blocking XREAD, WAIT and WAITAOF correct across a failover, for the clients of the proxy.
+
+The proxy forwards a command as an `Operation`: requests to primaries, and the merge of their replies. An
+*incarnation* is the time in which one process is a primary without a restart or a full sync (`upstream.py`).
+"""
 
 from __future__ import annotations
 
@@ -27,6 +31,7 @@ def pin_stream_ids(operation: Operation, session: Session, entry: CommandEntry, 
         return
     (first,) = operation.requests
     ends_ms = operation.timeout.ends_ms
+    # The command ends with one ID for each key.
     count = len(entry.spec.routed_positions(argv))
     if not any(text in (b"$", b"+") for text in argv[-count:]):
         return
@@ -38,6 +43,7 @@ def pin_stream_ids(operation: Operation, session: Session, entry: CommandEntry, 
 
     def wait(replies: list[bytes]) -> list[Request]:
         """Return the blocking XREAD if PLAIN-XREAD has replied with ids, rather than with entries."""
+        # The ids come in one bulk string, with spaces between them.
         if not replies[0].startswith(b"$"):
             return []
         ids = replies[0].split()[1:]
@@ -59,6 +65,7 @@ def wait_for_replicas(client: PlainClient, entry: CommandEntry, argv: Arguments)
     if entry.spec.name == "WAITAOF":
         nothing = b"*2\r\n:0\r\n:0\r\n"
         least = merges.least_of_each
+    # A WAIT also covers the writes before the previous WAIT, so its primaries are asked again.
     earlier = [each for each in client.waited_for if not (each.is_over and client.written)]
     incarnations = sorted({*earlier, *cast(set[Incarnation], client.written)}, key=lambda each: each.node.id)
     client.written = set()
@@ -70,7 +77,7 @@ def wait_for_replicas(client: PlainClient, entry: CommandEntry, argv: Arguments)
         return nothing if is_in_doubt else merges.unless_failed(least, is_write=False)(replies)
 
     data = encode_command(argv)
-    if not incarnations:
+    if not incarnations:  # the client has not written, so all shards of its database answer
         requests = [Request(data, slot, may_write=False) for slot in client.slot_of_each_shard]
         client.start(Operation(requests, merge, client.upstreams.dedicated, may_block=True))
     elif any(each.is_over or each.node.is_failing for each in incarnations):
@@ -79,4 +86,5 @@ def wait_for_replicas(client: PlainClient, entry: CommandEntry, argv: Arguments)
         pool = client.forwarding.pool
         upstreams = [pool.upstream_to(each.node, client.upstreams.dedicated) for each in incarnations]
         requests = [Request(data, slot=0, may_write=False) for _ in upstreams]
+        # With a `fallback`, a refused request gets that reply instead of going to another node.
         client.start_on(Operation(requests, merge, may_block=True, fallback=nothing), upstreams)

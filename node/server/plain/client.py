@@ -1,5 +1,9 @@
 """Sends the requests of a client of the proxy, keeps their order, and decides which may be retried.
 
+An *upstream* is a connection to a primary. Clients share the default ones, and each has *dedicated* ones for
+commands that block or keep state. An `Operation` makes one reply from the requests for one command. The *fast
+path* is compiled code that forwards simple commands by itself.
+
 How it arises: a node refuses a request that it cannot run now (a NACK), or the request's upstream breaks.
 Why it matters: a write must not run twice, a reply must not lie, and a slot's commands must run in order.
 The rules:
@@ -197,6 +201,7 @@ class PlainClient(ClientPipeline):
         """Send a request to the owner of its slot, or queue it for a retry if there is none."""
         if (node := self.forwarding.routes.owners[request.slot]) is None:
             error = self._refusals.get(request, _NO_OWNER).error
+            # The last error is kept for a timeout, unless it speaks of a primary that is no longer the route.
             is_outdated = error.startswith((HELD, *_REDIRECTS))
             self._queue_for_retry(request, _NO_OWNER if is_outdated else Refusal(error))
         else:
@@ -210,6 +215,7 @@ class PlainClient(ClientPipeline):
 
     def _send(self, request: Request, upstream: Upstream, *, asking: bool = False) -> None:
         """Send a request, after the commands that prepare its upstream: SCRIPT LOAD, CACHING and ASKING."""
+        # A client's EOF during a short handshake does not mean that it has given up, so time the handshake.
         if upstream.is_opening and not upstream.requests:
             self.forwarding.call_at(self.session.steady_ms + PROMPT_MS, upstream.note_delay)
             upstream.stop_timer = self.forwarding.cancel
@@ -413,6 +419,7 @@ class PlainClient(ClientPipeline):
             self.switch_upstreams(session_state or self.upstreams.session_state)
             if not self.requests:  # it was tracking on the old upstreams
                 return
+        # The primary has named the node to try, as with MOVED or ASK. The first request goes there alone.
         if refusal.node is not None and not refusal.node.is_failing and _fallback_of(first) is None:
             redirected = self._upstream_for(first, refusal.node)
             self._send(first, redirected, asking=refusal.error.startswith(b"ASK "))

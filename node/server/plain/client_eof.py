@@ -15,7 +15,7 @@ A node that is silent tells nothing, so there the clock decides:
 - After a prompt EOF, a command that could still be withdrawn gets `SILENCE_MS` to make progress.
 - Neither clock runs while replies wait for the client to read them.
 
-A *NACK* is a primary's reply that it has not run a command.
+An *upstream* is the proxy's connection to a primary. A *NACK* is its reply that it has not run a command.
 """
 
 from __future__ import annotations
@@ -70,7 +70,10 @@ class ClientEof:
         return client.request_bytes < self._request_bytes_at_eof
 
     def has_stalled(self, first_request: Request | None) -> bool:
-        """Whether all calls in the last `SILENCE_MS` have named this request, and no reply was unsent."""
+        """Whether all calls in the last `SILENCE_MS` have named this request, and no reply was unsent.
+
+        It is called periodically after EOF, with the client's first request if that can still be withdrawn.
+        """
         now_ms = self._session.steady_ms
         if first_request is None or first_request is not self._first_request or self._session.out_bytes:
             self._first_request = first_request

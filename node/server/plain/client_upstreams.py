@@ -1,7 +1,7 @@
 """Chooses the upstream connections of one proxy client, by its session state and its use of CLIENT TRACKING.
 
-An upstream gets its database, protocol and user in its handshake. So after SELECT, HELLO, AUTH or a change of
-its user's rules, a client needs other upstreams.
+An upstream, a connection to a primary, gets its database, protocol and user in its handshake. So after
+SELECT, HELLO, AUTH or a change of its user's rules, a client needs other upstreams.
 """
 
 from __future__ import annotations
@@ -45,6 +45,7 @@ class ClientUpstreams:
     def switch(self, session_state: SessionState) -> None:
         """Close the dedicated upstreams, and from now on use upstreams with this session state."""
         session = self._session
+        # An orderly close tells the primaries that the client has received all its popped elements.
         self.close_dedicated(acknowledges_pops=session.unreceived_pops is None)
         self.dedicated = UpstreamSet(session_state)
         self.dedicated.on_push = lambda upstream, data: session.send_bytes(data)
@@ -82,6 +83,7 @@ class ClientUpstreams:
         assert self.tracking is not None
         routes = self._forwarding.routes
         slot = routes.database_slot(self.session_state.database)
+        # The slot is -1 if the database is spread over several shards.
         leads_to_all_keys = slot >= 0 and routes.owners[slot] is self.tracking.node
         if self.tracking.is_closed or not leads_to_all_keys:
             self._on_tracking_lost()

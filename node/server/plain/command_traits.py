@@ -1,4 +1,9 @@
-"""How the proxy must treat a command, derived from the command's declaration."""
+"""How the proxy must treat a command, derived from the command's declaration.
+
+The proxy serves clients without cluster support on the *plain port*. It forwards their commands on
+*upstreams*, connections to the primaries that many clients share unless they are *dedicated*. `RunsOn` says
+where a command without keys runs, and the *fast path* is compiled code that forwards simple commands.
+"""
 
 from __future__ import annotations
 
@@ -77,6 +82,7 @@ def needs_dedicated_upstream(entry: CommandEntry) -> bool:
 
 def is_simple(entry: CommandEntry) -> bool:
     """Whether a command always goes unchanged to the owner of its keys, as the fast path requires."""
+    # A direct command changes nothing but keys.
     is_ordinary = entry.is_direct and not entry.spec.flags & (Flag.BLOCKING | Flag.ASKING)
     return is_ordinary and entry.names_keys and refusal_of(entry) is None
 

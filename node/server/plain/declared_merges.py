@@ -1,4 +1,7 @@
-"""Picks how the proxy merges several nodes' replies, and has the special merges of reports and logs."""
+"""Picks how the proxy merges several nodes' replies, and has the special merges of reports and logs.
+
+All replies are encoded RESP, and so are their elements. A command's declaration names its merge (`Merged`).
+"""
 
 from __future__ import annotations
 
@@ -102,7 +105,10 @@ def _pattern_count(replies: list[bytes]) -> bytes:
 
 
 def _newest(time_at: int, count: Arguments, replies: list[bytes]) -> bytes:
-    """Merge logs, and keep the newest entries. `time_at` is the index of an entry's timestamp."""
+    """Merge logs, and keep the newest entries. `time_at` is the index of an entry's timestamp.
+
+    `count` has the client's count argument, if it gave one. A negative count keeps all entries.
+    """
     if not replies[0].startswith(b"*"):  # ACL LOG RESET
         return replies[0]
     entries = sorted(elements(merges.union(replies)), key=lambda each: -_number(elements(each)[time_at]))

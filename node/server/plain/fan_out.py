@@ -6,6 +6,9 @@ The rule: a node is left out only if the cluster has marked it as failed, or its
 asked until it replies. A best-effort fan-out asks once, waits for at most `BEST_EFFORT_MS`, and says which
 nodes are missing.
 Why it ends: a silent node is marked as failed, or else it is missing once that should have happened.
+
+The proxy uses this for clients without cluster support. An *upstream* is its connection to a node, and
+PLAIN-PART is the internal command that makes a node run another one for itself alone.
 """
 
 from __future__ import annotations
@@ -69,6 +72,7 @@ class NodeRequest(ClientPipeline):
         self.asked_ms = upstream.session.steady_ms
         self._on_end = on_end
         request = Request(data, slot=0, may_write=False)
+        # Only a request with an operation gets `part_answered`. Any other reply would be sent to the session.
         request.operation = Operation([])
         self.add(request)
         upstream.send(request)
@@ -113,6 +117,7 @@ class FanOut:
         self.began_ms = forwarding.context.keyspace.steady_ms
         self.replies: dict[Node, bytes] = {}
         self.missing: list[Node] = []
+        """The wanted nodes that may be alive, and have not replied."""
         self.unsupported: list[Node] = []
         """The nodes whose version cannot answer."""
         self.is_over = False
@@ -128,6 +133,8 @@ class FanOut:
         if self.is_over:
             callback()
             return
+        # An unanswered request in the client's queue holds back its later replies. If the client disconnects,
+        # the request's `client` becomes None.
         placeholder = Request(b"", slot=0, may_write=False)
         placeholder.operation = Operation([placeholder], is_silent=True)
         client.add(placeholder)
@@ -156,6 +163,7 @@ class FanOut:
         if now_ms >= self.began_ms + self._timeout_ms or not has_client:
             self._end()
             return
+        # `_asked` has all nodes that were ever asked, and `_awaited` those with a request under way.
         skipped = self._asked if self._is_best_effort else self._awaited
         for node in self.missing:
             if not node.is_failing and node not in skipped:

@@ -1,4 +1,8 @@
-"""What all clients of a node's proxy share: routes, upstream connections, scripts and a timer."""
+"""What all clients of a node's proxy share: routes, upstream connections, scripts and a timer.
+
+The proxy serves clients without cluster support, and forwards their commands on *upstreams* to the primaries.
+To *pause* a client is to start none of its commands until its requests are answered, which keeps their order.
+"""
 
 from __future__ import annotations
 
@@ -40,6 +44,7 @@ class Forwarding:
         self.resumed_ms = -NEVER
         """When this process last went on after it had hung for longer than the node timeout."""
         self._retries: dict[Callable[[], None], int] = {}
+        """Each scheduled callback, with the monotonic time at which it is due."""
         self._members: list[tuple[Node, bool, bool, str]] = []
 
     @property

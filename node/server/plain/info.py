@@ -1,6 +1,9 @@
 """INFO for a client of the proxy: that of its database's primary, with the cluster's totals.
 
 Libraries send INFO whenever they connect. So its fan-out is best-effort, and concurrent clients share one.
+
+A *fan-out* sends one request to all nodes (`fan_out.py`). A best-effort one waits only briefly for them. The
+proxy's clients have no cluster support, and must see the cluster as one server.
 """
 
 from __future__ import annotations
@@ -71,6 +74,7 @@ class ClusterInfo:
         if not cluster_info.needs_all_nodes(wanted):
             client.start(Operation([Request(data, client.keyless_slot, may_write=False)]))
             return
+        # Only an INFO without arguments is shared, because others may want different sections.
         totals = None if wanted else self._recent(client)
         if totals is None:
             is_quick = "keysizes" not in wanted  # that scans all keys

@@ -1,4 +1,4 @@
-"""Ways to make one reply out of several. The replies are bytes, in the client's protocol."""
+"""Ways for the proxy to make one reply out of several shards' replies, which stay encoded as RESP."""
 
 from __future__ import annotations
 

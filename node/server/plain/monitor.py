@@ -1,6 +1,9 @@
 """MONITOR for a proxy client. Each node shows the commands of its own clients, and those of scripts.
 
 Like a subscriber, the client is disconnected if it may miss some: an upstream breaks or a node appears.
+
+The proxy serves clients without cluster support, so it shows all nodes as one server. An *upstream* is its
+connection to a node, and a *fan-out* sends one request to all nodes (`fan_out.py`).
 """
 
 from __future__ import annotations

@@ -1,4 +1,9 @@
-"""The commands that are about processes rather than slots: clients, subscriptions, logs and scripts."""
+"""The commands that are about processes rather than slots: clients, subscriptions, logs and scripts.
+
+The proxy, which serves clients without cluster support, sends these to several nodes in a *fan-out*
+(`fan_out.py`). `encode_node_local` wraps a command in PLAIN-PART, so that each node answers only for itself.
+An *upstream* is a connection to a node: clients share the default ones, and each has *dedicated* ones.
+"""
 
 from __future__ import annotations
 
@@ -136,7 +141,11 @@ class NodeCommands:
         fan_out.then(client, finish)
 
     def unblock_part(self, session: Session, how: bytes) -> Reply:
-        """Run CLIENT UNBLOCK on the target's proxy. Returns 0, 1, or the upstreams on which it waits."""
+        """Run CLIENT UNBLOCK on the target's proxy. Returns 0, 1, or the upstreams on which it waits.
+
+        `session` is the target, and `how` is `timeout` or `error`. The result is 1 if it was waiting here for
+        a retry, and 0 if it is not waiting. Each upstream is given as `_unblock_upstreams` reads it.
+        """
         target = cast(PlainClient, session.forwarding)
         if target.unblock_locally(b"-%b\r\n" % UNBLOCKED.encode() if how == b"error" else None):
             return 1

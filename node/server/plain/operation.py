@@ -1,4 +1,7 @@
-"""What a proxy does for one command, if that is more than to pass on one request and its reply."""
+"""What a proxy does for one command, if that is more than to pass on one request and its reply.
+
+A *request* is commands for one primary, and an *upstream* is a connection on which the proxy sends it.
+"""
 
 from __future__ import annotations
 
@@ -22,6 +25,7 @@ class Timeout:
     """The timeout of a blocking command. It also runs while the command waits for a primary."""
 
     ends_ms: int | None
+    """The monotonic time at which it ends, or None if the command waits for ever."""
     with_timeout: Callable[[int], bytes]
     """The command with this many milliseconds as its timeout."""
 
@@ -67,9 +71,11 @@ def with_timeout(entry: CommandEntry, argv: Arguments, timeout_ms: int) -> bytes
     """Encode a blocking command with another timeout, so that a retry waits only for the remainder."""
     argv = list(argv)
     if entry.spec.group == "stream":
+        # XREAD and XREADGROUP take another BLOCK option, just before the STREAMS that precedes their keys.
         streams = entry.spec.routed_positions(argv)[0] - 1
         argv[streams:streams] = [b"BLOCK", b"%d" % timeout_ms]  # the last one counts
     else:
+        # The others take seconds, either as their first argument, like BLMPOP, or as their last, like BLPOP.
         position = entry.skip if entry.spec.arguments[0].name == "timeout" else -1
         argv[position] = b"%.3f" % (timeout_ms / 1000)
     return encode_command(argv)

@@ -1,10 +1,13 @@
 # cython: annotation_typing=False
 """Matches replies to requests. Each request is in two queues, its client's and its upstream's.
 
-An upstream connection answers in the order of its requests, and a client needs the replies in the order of
-its own. Replies are never decoded. `upstream.py` and `client.py` add the rare cases.
+An upstream, the proxy's connection to a primary, answers in the order of its requests. A client needs the
+replies in the order of its own. Replies are never decoded. `upstream.py` and `client.py` add the rare cases.
 
 A *NACK* is a line that begins with `?`: the primary has not run a command, and skips those behind it.
+
+Some methods return whether they have run Python code. The compiled event loop needs to know, because such
+code may leave work for the end of its turn.
 
 A compiled node builds this file with the C types in `native/`. It names a method by its class, because
 otherwise each call would look for an override.
@@ -120,6 +123,7 @@ class Request:
         self.slot = slot
         self.may_write = may_write
         self.count = count
+        """The number of replies to `data`, such as one for each command of a transaction."""
         self.client: ClientPipeline | None = None
         """None if nobody needs the reply."""
         self.operation: object = None
@@ -223,6 +227,7 @@ class UpstreamPipeline:
         self.incarnation: object = None
         """The primary's process and dataset. None during the handshake, when no request leaves."""
         self.was_used = True
+        """Whether it had a request since the pool last looked for idle connections."""
         self._framer = Framer()
         self._pieces: list[bytes] = []
         """The start of a reply."""

@@ -1,6 +1,11 @@
 """Dispatches the commands on the plain port, the proxy for *plain clients*, which have no cluster support.
 
 It checks only the client's login, permissions and state. The primary that runs a command checks the rest.
+
+Commands travel on *upstreams*, connections to the primaries. Clients share the default ones, and each has its
+own *dedicated* ones. An `Operation` is the requests for one command, and the merge of their replies. Database
+0 is sharded, unless the cluster is a single shard. Any other lives on the shard that owns one slot, the
+client's `database_slot`.
 """
 
 from __future__ import annotations
@@ -83,6 +88,7 @@ class PlainPort:
         session.forwarding = client
         client.on_end = partial(self._end_subscriptions, client)
         session.divert = self.execute
+        # In durable mode, the primary has already held the reply until its replicas had the write.
         session.skips_confirmation = True
 
     def execute(self, session: Session, argv: Arguments) -> None:
@@ -262,6 +268,7 @@ class PlainPort:
             handler(client, entry, argv)
         if not command_traits.may_be_queued(entry, is_sharded=client.is_sharded):
             raise CommandError(f"ERR '{entry.spec.full_name}' cannot run in a transaction on the plain port")
+        # PLAIN-SCAN is SCAN with a cursor that any node can continue.
         line = [b"PLAIN-SCAN", *argv[1:]] if name == "SCAN" else argv
         client.answer(encode(self._dispatcher.queue(client.session, entry, line, entry.flag_bits), 2))
 
@@ -355,7 +362,8 @@ class PlainPort:
     def _set_directives(self, client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
         """Run CONFIG SET here if the nodes share their configuration, or else on all primaries.
 
-        A directive that has no effect is not worth a shared entry, or an error.
+        From here, `cluster-shared-state` spreads the change to all nodes. A directive that has no effect is
+        not worth that, or an error.
         """
         known = [DIRECTIVES.get(name.decode("latin-1").lower()) for name in argv[2::2]]
         effective = [each for each in known if each is not None and not each.caveat.startswith(NO_EFFECT)]

@@ -6,6 +6,8 @@ slot the channel has, because it may be part of a transaction or a script.
 Why it matters: one server delivers those messages. But a database must work whatever other shards do.
 The rule: the proxy also subscribes on each other shard on which such a message can arise. That is
 best-effort: a fault there does not disconnect the client. Each message arises on one shard, so it comes once.
+
+An *upstream* is the proxy's connection to a primary. `subscriber.py` keeps the client's main subscriptions.
 """
 
 from __future__ import annotations
@@ -113,6 +115,7 @@ class RemoteSubscriptions:
         kind, name = subscription
         routes = self._forwarding.routes
         if kind is Kind.SHARD:
+            # In database 0, SPUBLISH runs on the channel's shard. In any other, on that database's shard.
             origins = {routes.owners[key_slot(name)]: 0} | routes.whole_database_of
         else:
             origins = {routes.owners[slot]: 0 for slot in routes.slot_of_each_shard}

@@ -1,4 +1,8 @@
-"""The proxy's routing table. It may be stale, because each primary checks whether it owns a slot."""
+"""The proxy's routing table. It may be stale, because each primary checks whether it owns a slot.
+
+A set of slots is an integer with one bit for each. An unsharded database lives on the owner of its *home
+slot*, which follows from its number.
+"""
 
 from __future__ import annotations
 
@@ -33,6 +37,7 @@ class Routes:
         self.is_single_shard = False
         """Whether the cluster runs as a single shard, so that database 0 is unsharded too."""
         self._primaries: list[tuple[Node, int, bool]] = []
+        """Each primary as of the last `update`, with its slots and whether it was failing."""
 
     def database_slot(self, database: int) -> int:
         """Return the slot whose owner has all keys of a database, or -1 if the database is sharded."""

@@ -6,6 +6,8 @@ Why it matters: a client expects NOSCRIPT only after it has reconnected. ioredis
 transaction.
 The rule: the proxy remembers the scripts that pass through it, and loads one before an upstream's first
 EVALSHA. For a digest that it does not know, it first asks all nodes. So SCRIPT FLUSH must reach them all.
+
+The proxy serves clients without cluster support. An *upstream* is its connection to a primary.
 """
 
 from __future__ import annotations
@@ -29,7 +31,10 @@ class ScriptRegistry:
         """The digests of `from_eval`, by body. The compiled fast path reads both."""
 
     def note(self, name: str, argv: Arguments) -> list[bytes]:
-        """Remember the script in a command that is about to be forwarded. Returns the digests it calls."""
+        """Remember the script in a command that is about to be forwarded. Returns the digests it calls.
+
+        `name` is the command's declared name. The digests go to `provide` before the command is sent.
+        """
         if name in ("EVALSHA", "EVALSHA_RO"):
             return [bytes(argv[1]).lower()]
         if name == "SCRIPT|LOAD":

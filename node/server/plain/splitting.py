@@ -1,4 +1,4 @@
-"""Finds where a command with keys goes, and splits MGET and its kin into one command for each slot."""
+"""Finds where the proxy sends a command with keys, and splits MGET and its kin into one for each slot."""
 
 from __future__ import annotations
 
@@ -73,6 +73,7 @@ def split_by_slot(request: Request, replies: list[bytes]) -> list[Request]:
     """
     client = request.client
     upstream = request.upstream
+    # Only a request with commands for several slots has a `key_position`.
     if not request.key_position or client is None or upstream is None:
         return [request]
     parts = []
@@ -84,6 +85,7 @@ def split_by_slot(request: Request, replies: list[bytes]) -> list[Request]:
         part.finish = request.finish
         part.reply = reply
         parts.append(part)
+    # The parts take the request's place in the client's queue, which keeps the order of its replies.
     position = client.requests.index(request)
     client.requests.rotate(-position)
     client.requests.popleft()
@@ -91,5 +93,6 @@ def split_by_slot(request: Request, replies: list[bytes]) -> list[Request]:
     client.requests.rotate(position)
     client.in_flight += len(parts) - len(replies) - 1
     if replies and request.may_write:
+        # A part has written, so the client's next WAIT must ask this primary.
         client.written.add(upstream.incarnation)
     return parts[len(replies) :]

@@ -8,6 +8,9 @@ databases' messages (`RemoteSubscriptions`) are best-effort.
 
 Ordinary channels are subscribed where the client's own PUBLISH runs. Elsewhere their messages would depend on
 the bus, and PUBLISH would not count the client. They all take one upstream, which keeps their order.
+
+An *upstream* is the proxy's connection to a primary. Database 0 is spread over the shards, and any other is
+*unsharded*: it lives on the owner of one slot.
 """
 
 from __future__ import annotations
@@ -103,6 +106,7 @@ class Subscriber:
             session = self._client.session
             for name, place in places.items():
                 self._sources[kind, name] = _Sources([], *place)
+            # The shard of the client's own PUBLISH comes first, so its upstream delivers ordinary messages.
             for request in sorted(requests, key=lambda request: request.slot != nearest_slot):
                 for name in by_slot[request.slot]:
                     self._sources[kind, name].upstreams.append(cast(Upstream, request.upstream))
@@ -247,7 +251,9 @@ class Subscriber:
         if sources is None or upstream not in sources.upstreams or session.closing:
             return
         channel = merges.text(rest[0] if kind is Kind.PATTERN else name)
+        # Every node gets an ordinary message, but a key event arises on one only.
         if upstream is sources.upstreams[0] or channel.startswith(EVENT_CHANNELS):
+            # Upstreams use RESP3. For a RESP2 client, the push becomes an array.
             session.send_bytes(data if session.resp == 3 else b"*" + data[1:])
 
     def _pushed_by_remote_shard(self, upstream: Upstream, data: bytes) -> None:
@@ -255,6 +261,7 @@ class Subscriber:
         word, name, *rest = merges.elements(data)
         name = merges.text(name)
         if merges.text(word) == b"sunsubscribe":
+            # A primary also sends this by itself, when it stops serving the channel's slot.
             self._remote.renew(upstream, (Kind.SHARD, name))
         kind = _KINDS.get(merges.text(word))
         if kind is None or not self._remote.delivers(upstream, (kind, name)):

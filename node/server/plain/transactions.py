@@ -1,6 +1,8 @@
 """Forwards WATCH and EXEC for a client of the proxy.
 
-The proxy queues a transaction and sends it whole, so it can share an upstream and be retried.
+The proxy queues a transaction and sends it whole. So it can be retried, and can share an *upstream*, a
+connection to a primary, with other clients. A *dedicated* upstream belongs to one client. An `Operation` is
+the requests for one command, and the merge of their encoded replies.
 """
 
 from __future__ import annotations
@@ -91,6 +93,7 @@ def execute_watched(client: PlainClient, request: Request) -> None:
     """Run a watched transaction that the compiled fast path has read and checked from MULTI to EXEC."""
     has_changed = client.session.watched_changed
     client.session.unwatch()
+    # The client has had no reply yet, so it also gets those to MULTI and to each queued command.
     queued = _OK + _QUEUED * (request.count - 2)
     operation = Operation([request], lambda replies: queued + outcome_of(replies[0]))
     _start(client, operation, has_changed=has_changed)
@@ -98,7 +101,10 @@ def execute_watched(client: PlainClient, request: Request) -> None:
 
 
 def _start(client: PlainClient, operation: Operation, *, has_changed: bool) -> None:
-    """Send a transaction. A watched one takes the upstream of its watch, or gets null if that is lost."""
+    """Send a transaction. A watched one takes the upstream of its watch, or gets null if that is lost.
+
+    `has_changed` says that the watch is already broken, so that the transaction must not be sent.
+    """
     if client.watch is None:
         client.start(operation)
         return
@@ -106,6 +112,7 @@ def _start(client: PlainClient, operation: Operation, *, has_changed: bool) -> N
     if has_changed or not _still_watches(client, *client.watch):
         client.answer(operation.merge([null]))
     else:
+        # If that upstream cannot run the request, this is the reply. No other has the watch.
         operation.fallback = null
         client.start_on(operation, [client.watch.upstream])
         client.exclusive_slot = ANY_SLOT  # the next command takes another upstream, so it has to wait

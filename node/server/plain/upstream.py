@@ -148,6 +148,7 @@ class Upstream(UpstreamPipeline):
         self.on_push: Callable[[Upstream, bytes], None] = lambda upstream, data: None
         self.on_close: Callable[[Upstream], None] = lambda upstream: None
         self.stop_timer: Callable[[Callable[[], None]], None] = lambda timer: None
+        """Cancels the timer that the sender of the first request has set for `note_delay`."""
         self._login = LinkLogin(context, node)
         self._is_introduced = False
         self._delayed_ms = NEVER
@@ -224,6 +225,7 @@ class Upstream(UpstreamPipeline):
         elif not self._is_introduced and (
             reply.startswith(b"+OK") or KnownError.UNKNOWN_COMMAND.matches(error)
         ):
+            # This answers PLAIN-ENTRY, which Shoal 0.3 does not know.
             self._is_introduced = True
         elif error:
             self._end(self._handshake_refusal(error))
@@ -233,7 +235,11 @@ class Upstream(UpstreamPipeline):
             self._begin(*accepted.groups())
 
     def _begin(self, run_id: bytes, full_syncs: bytes, client_id: bytes) -> None:
-        """Complete the handshake, and write the queued requests whose clients are still there."""
+        """Complete the handshake, and write the queued requests whose clients are still there.
+
+        The arguments are the reply to PLAIN-LINK. The primary's run id and its number of full syncs change
+        whenever it may have lost writes. `client_id` is its ID for this connection.
+        """
         self.stop_timer(self.note_delay)
         for request in list(self.requests):
             if request.client is not None:
@@ -275,11 +281,12 @@ class Upstream(UpstreamPipeline):
         assert self._context.cluster is not None
         node = self._context.cluster.view.nodes.get(node_id.decode("latin-1"))
         self.write(_FENCE)
-        self.scripts.clear()
+        self.scripts.clear()  # a SCRIPT LOAD may be among the skipped commands
         if self.requests:
             self.requests.extendleft(reversed(split_by_slot(self.requests.popleft(), earlier)))
         refused = self.requests[0] if self.requests else None  # its client may have gone
         skipped = Refusal(error, is_skipped=True)
+        # Without a node, HELD refuses the whole backlog, and is not about the first request.
         if error == HELD and node is None:
             refused = None
             skipped = FLOW_CONTROL

@@ -1,6 +1,8 @@
 """Opens, shares and closes the proxy's upstream connections to the nodes.
 
 Clients share upstreams if they have the same session state: database, protocol, NO-TOUCH flag and ACL user.
+
+An *incarnation* is the time in which one process is a primary, without a restart or a full sync.
 """
 
 from __future__ import annotations
@@ -30,7 +32,10 @@ class UpstreamSet:
         self.on_close: Callable[[Upstream], None] = lambda upstream: None
 
     def close_all(self, *, in_order: bool = False) -> None:
-        """Close the upstreams of a client that no longer needs them. Without `in_order`, they are reset."""
+        """Close the upstreams of a client that no longer needs them.
+
+        Without `in_order`, they are reset. Under `at-least-once-pops`, that undoes its unacknowledged pops.
+        """
         for upstream in list(self.by_node.values()):
             upstream.close("its client has gone", in_order=in_order)
 
