@@ -1,4 +1,8 @@
-"""ACL: manages users and their permissions."""
+"""ACL: manages users and their permissions.
+
+With `cluster-shared-state`, `session.shared_state` is set, and a change of users is for all nodes. Its
+`change` blocks the client until a majority has saved the result of the given function.
+"""
 
 from __future__ import annotations
 
@@ -187,6 +191,7 @@ def acl_dryrun(session: ServerSession, name: bytes, *line: bytes) -> Reply:
     user = acl.users.get(name)
     if user is None:
         raise CommandError(b"ERR User '%b' not found" % name)
+    # A container without its subcommand, such as CONFIG, exists, and gets the arity error below.
     if not table.knows(argv) and not (len(argv) == 1 and argv[0].lower() in table.subcommands):
         raise CommandError(b"ERR Command '%b' not found" % argv[0])
     spec = table.find(argv).spec
@@ -282,6 +287,7 @@ def acl_load(session: ServerSession) -> Reply:
         return shared.change(session, partial(shared.config_edits.load_acl_file, users))
     session.server.acl.replace_all(users, session)
     if session.server.config.cluster_enabled:
+        # The next start compares the file with these users, to find an operator's edits.
         session.server.shared_state.config_edits.note_acl_file(users)
     return OK
 
@@ -306,6 +312,7 @@ def acl_save(session: ServerSession) -> Reply:
         server.effects.append(LogLine(Level.WARNING, f"Writing ACL file for ACL SAVE: {error.strerror}"))
         raise CommandError(_CANNOT_SAVE) from None
     if server.config.cluster_enabled:
+        # The next start must not take the saved file for an operator's edit, and apply it to all nodes.
         server.shared_state.config_edits.note_acl_file(server.acl.users)
     return OK
 

@@ -130,6 +130,7 @@ def client_list(session: ServerSession, *options: bytes) -> Reply:
 
 
 def _has_valkey_filters(session: ServerSession) -> bool:
+    """Whether `emulate` names Valkey 8.1 or later, whose CLIENT LIST and KILL have more filters."""
     emulation = session.server.gates.emulation
     return emulation is not None and emulation.release.is_valkey_since(8, 1)
 
@@ -146,7 +147,8 @@ def _kill_test(session: ServerSession, filters: Sequence[bytes]) -> ClientTest:
 def visible_clients(session: ServerSession) -> dict[int, Session]:
     """Return the clients that `session` can see, by the IDs under which it knows them.
 
-    A client of the plain port sees no connections of nodes, and sees IDs that are unique in the cluster.
+    The plain port is a proxy that shows the cluster as one server. So its clients see no connections of
+    nodes, and see IDs that are unique in the cluster.
     """
     server = session.server
     if not session.is_plain:
@@ -454,6 +456,7 @@ def _is_on(switch: bytes) -> bool:
 def client_unblock(session: ServerSession, client: bytes, *how: bytes) -> Reply:
     number, keyword = parse_unblocking(client, *how)
     target = session.server.sessions.get(number)
+    # A wait without a reply for its timeout, such as CLIENT PAUSE, cannot be ended.
     if target is None or target.blocked is None or target.blocked.on_timeout is None:
         return 0
     reply = CommandError(UNBLOCKED) if keyword == b"error" else target.blocked.on_timeout()

@@ -196,6 +196,7 @@ def _fixed(session: ServerSession, describe: Callable[..., Reply]) -> Reply:
 
 
 def _declared(session: ServerSession) -> Mapping[bytes, CommandSpec]:
+    """Return all commands, or under the directive `emulate` only what the emulated server has."""
     return COMMANDS if session.emulation is None else session.emulation.commands
 
 

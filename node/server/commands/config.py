@@ -88,11 +88,13 @@ def config_get(session: ServerSession, *patterns: bytes) -> Reply:
     merged=Merged.FIRST,
 )
 def config_set(session: ServerSession, *args: bytes) -> Reply:
+    # The plain port shows the cluster as one server, so its CONFIG SET is for all nodes.
     if session.is_on_plain_port and session.shared_state is not None:
         return change_on_all_nodes(session, session.shared_state, args)
     with refusing_changes():
         changes = parse_changes(session, args)
         if shared := session.shared_state:
+            # `requirepass` must agree with the default user that the nodes share.
             shared.check_config_set(args[::2], args[1::2])
         session.server.config.change(changes)
     _share_layout(session.server, args[::2])

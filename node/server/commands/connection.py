@@ -74,6 +74,7 @@ def echo(session: ServerSession, message: bytes) -> Reply:
 )
 def select(session: ServerSession, index: bytes) -> Reply:
     number = parse_int32(index)
+    # A cluster has other databases only as a single shard, or on the plain port with whole databases.
     if number not in (0, session.db.index) and not session.has_databases:
         raise CommandError("ERR SELECT is not allowed in cluster mode")
     check_database(number, len(session.keyspace.databases))
@@ -160,6 +161,7 @@ def hello(session: ServerSession, *args: bytes) -> Reply:
         reply |= _identity(emulation.release)
     if session.is_on_sentinel_port:
         return {**reply, b"mode": b"sentinel", b"modules": []}
+    # These clients have no cluster support. They come through the proxy, or a test's address for the primary.
     hides_cluster = session.is_plain or session.is_on_primary_endpoint
     reply[b"mode"] = b"standalone" if server.cluster is None or hides_cluster else b"cluster"
     reply[b"role"] = b"master" if session.is_plain else server.role_name
@@ -171,6 +173,7 @@ def hello(session: ServerSession, *args: bytes) -> Reply:
 
 def _identity(release: Release) -> dict[bytes, Reply]:
     """The fields of HELLO that name an emulated server."""
+    # Valkey reports its own name and version from 8.0 on.
     if release.is_rebranded:
         return {b"server": release.product.encode(), b"version": release.version.encode()}
     return {b"version": release.redis_version.encode()}

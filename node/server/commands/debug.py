@@ -79,6 +79,7 @@ def _sleep(session: ServerSession, seconds: bytes) -> Reply:
 
 
 def _segfault(session: ServerSession) -> Reply:
+    """Crash the process, to test the crash report."""
     session.server.host.fault()
     return OK
 
@@ -94,6 +95,7 @@ def _pause_cron(session: ServerSession, switch: bytes) -> Reply:
 
 
 def _disable_deny_scripts(session: ServerSession, switch: bytes) -> Reply:
+    """Let scripts call the commands that are otherwise forbidden to them, unless `switch` is 0."""
     session.server.scripts.calls.checks.may_run_any_command = switch != b"0"
     return OK
 
@@ -226,6 +228,7 @@ def _wait_for_loading(session: ServerSession) -> None:
 
 
 def _load_aof(session: ServerSession) -> Reply:
+    """Have the runtime replace the dataset with that of the AOF. It replies when the load has ended."""
     _wait_for_loading(session)
     session.server.effects.append(LoadAof(session))
     return NO_REPLY
@@ -237,6 +240,7 @@ def _aof_flush_sleep(session: ServerSession, microseconds: bytes) -> Reply:
 
 
 def _skip_checksums(session: ServerSession, switch: bytes) -> Reply:
+    """Make RESTORE skip the checksum of its payload, unless `switch` is 0."""
     session.keyspace.trusts_payloads = switch != b"0"
     return OK
 

@@ -1,4 +1,9 @@
-"""FCALL and FUNCTION."""
+"""FCALL and FUNCTION.
+
+With `cluster-shared-state`, `session.shared_state` is set, and a change of libraries is for all nodes. Its
+`change` blocks the client until a majority has saved the result. A node without Lua keeps the libraries that
+it replays from its primary or its AOF, and compiles them once Lua is there.
+"""
 
 from __future__ import annotations
 
@@ -306,6 +311,7 @@ def function_restore(session: ServerSession, payload: bytes, *policy: bytes) -> 
     if shared := session.shared_state:
         return shared.change(session, partial(shared.libraries.restore, codes, flush=flush, replace=replace))
     session.server.scripts.functions.restore(codes, flush=flush, replace=replace)
+    # Some replicas would refuse a payload without a checksum.
     if (portable := with_checksum(payload)) is not payload:
         session.propagate(b"FUNCTION", b"RESTORE", portable, *policy)
     return OK

@@ -30,7 +30,8 @@ class Handover:
     def is_over(self, server: Server) -> bool:
         """Whether it has succeeded or timed out, or the successor has stopped too.
 
-        The successor also takes our place among the acceptors, and may need our consent for that.
+        The successor also takes our place among the *acceptors*, the nodes that save the table which fences
+        stale nodes (`cluster/voters/fencing.py`). It may need our consent for that.
         """
         assert server.cluster is not None
         if server.keyspace.steady_ms >= self.until_ms or not self.successor.connected:

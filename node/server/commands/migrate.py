@@ -1,4 +1,9 @@
-"""MIGRATE: move keys to another node."""
+"""MIGRATE: move keys to another node.
+
+The handler only builds the request and blocks its client. `cluster/migrate.py` protects the keys while the
+runtime sends them, and then replies. A key is *in doubt* if an earlier MIGRATE of it got no answer, so that
+the target may have an old copy (`cluster/doubt_log.py`).
+"""
 
 from __future__ import annotations
 
@@ -127,6 +132,7 @@ def migrate(
     if not (existing or tombstones):
         return NO_KEY
     moving = tuple([MovingKey(key, database.remaining_ms(key), value) for key, value in existing])
+    # A tool may name the target by its address for clients, which this node may be unable to reach.
     target_host, target_port = peer_address_for(session.server.context, slot, target_host, target_port)
     towards = migration_target(session.server.context, slot, target_host, target_port)
     request = MigrateKeys(

@@ -24,7 +24,10 @@ help_command("MODULE", since="5.0.0")
 
 
 def loaded_modules(emulation: Emulation | None = None) -> list[Reply]:
-    """Describe the loaded plug-ins for MODULE LIST and HELLO."""
+    """Describe the loaded plug-ins for MODULE LIST and HELLO.
+
+    With `emulation`, from the directive `emulate`, the modules that the emulated server lacks are left out.
+    """
     return [
         {b"name": name.encode(), b"ver": PLUG_IN_VERSIONS.get(name, 1), b"path": path.encode(), b"args": []}
         for name, path in PLUG_INS.items()

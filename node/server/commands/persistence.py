@@ -1,4 +1,8 @@
-"""SAVE, BGSAVE, BGREWRITEAOF and LASTSAVE."""
+"""SAVE, BGSAVE, BGREWRITEAOF and LASTSAVE.
+
+A handler does no I/O. It blocks its client and queues an *effect*, a request to the runtime, which then
+replies. A transaction cannot block, so there the background work is only scheduled.
+"""
 
 from __future__ import annotations
 

@@ -167,11 +167,12 @@ def _stream_reaches_all(session: ServerSession) -> bool:
     """Whether to publish through the replication stream instead of the cluster bus.
 
     In a single shard, that is much cheaper. It needs a primary whose replicas are all the other nodes. In
-    durable mode, the stream would need a marker.
+    durable mode, each message in the stream would have to be confirmed by the replicas, like a write.
     """
     server = session.server
     assert server.cluster is not None
     if session.is_replay:
+        # In a single shard, the stream that has brought the message replaces the bus.
         return server.config.cluster_single_shard
     view = server.cluster.view
     is_leading = server.gates.serves_any_slot and server.is_primary and server.durable is None

@@ -60,6 +60,7 @@ def replicaof(session: ServerSession, host: bytes, port: bytes) -> Reply:
     server = session.server
     is_no_one = host.lower() == b"no" and port.lower() == b"one"
     if server.cluster is not None:
+        # In a cluster, only the primary of a single shard may follow a server outside it.
         check_may_follow(server.context, is_no_one=is_no_one)
     if server.replication.failover.state is not FailoverState.NONE:
         raise CommandError("ERR REPLICAOF not allowed while failing over.")
@@ -76,6 +77,7 @@ def replicaof(session: ServerSession, host: bytes, port: bytes) -> Reply:
     if primary_link is not None and (primary_link.host, primary_link.port) == (name, number):
         return Status(b"OK Already connected to specified master")
     server.follow_primary(name, number)
+    # The next full sync is then expected to bring another dataset (see `replication/last_copy.py`).
     server.replication.last_copy.is_redirected = True
     return OK
 
@@ -225,6 +227,7 @@ def psync(session: ServerSession, replid: bytes, offset: bytes, *request: bytes)
     replication = session.server.replication
     name = replid.decode("latin-1")
     if request and request[0].lower() == b"failover":
+        # PSYNC FAILOVER comes from our primary, which hands its role to this node in a FAILOVER.
         replication.take_over(name)
     number = parse_integer(offset)
     if number is None:
@@ -268,7 +271,8 @@ def replconf(session: ServerSession, *args: bytes) -> Reply:
     for option, value in zip(args[::2], args[1::2], strict=True):
         name = option.lower()
         # The primary also uses GETACK to carry Shoal's own records, because other servers ignore its
-        # argument.
+        # argument. They have the pops that await a receipt, the keys of unanswered MIGRATEs, the sequence
+        # numbers of durable mode (markers), the dataset's origin and age, and the stages of slot migrations.
         if name == b"getack" and session.is_replay and value.startswith(pop_log.PREFIXES):
             session.server.pop_log.apply(value)
             return NO_REPLY
@@ -291,6 +295,7 @@ def replconf(session: ServerSession, *args: bytes) -> Reply:
         replica = replication.psync_server.replica_of(session)
         if name == b"ack":
             offset = parse_integer(value)
+            # FACK gives the offset that the replica has fsynced, and MARKER the last marker that it has.
             if args[2:3] and args[2].lower() == b"fack":
                 replica.synced_offset = parse_integer(args[3]) or 0
             if session.is_replica_link and offset is not None:  # `native/acknowledgments.pyx` does the same
@@ -303,7 +308,11 @@ def replconf(session: ServerSession, *args: bytes) -> Reply:
 
 
 def _set_replica_option(replica: Replica, name: bytes, value: bytes, option: bytes) -> None:
-    """Record one option of REPLCONF. `name` is `option` in lower case. Unknown capabilities are ignored."""
+    """Record one option of REPLCONF. `name` is `option` in lower case. Unknown capabilities are ignored.
+
+    Shoal's replicas also send facts about themselves as capabilities, because other primaries ignore those.
+    `node/replication/psync_client.py` explains each.
+    """
     if name == b"listening-port":
         replica.port = require_integer(value)
     elif name == b"ip-address":

@@ -26,6 +26,7 @@ _REST = (
 _COMPLEXITY = "Varies with the script."
 _DIGEST_LENGTH = 40
 _SMALL_COUNTS = {b"%d" % count: count for count in range(64)}
+"""The usual values of `numkeys`, so that they need no parsing."""
 _NO_SCRIPT = "NOSCRIPT No matching script. Please use EVAL."
 _NO_SHEBANG = "ERR Error compiling script (new function): user_script:1: unexpected symbol near '#'"
 _SHEBANG = Form(
@@ -180,6 +181,7 @@ help_command("SCRIPT", since="5.0.0")
 def script_load(session: ServerSession, body: bytes) -> Reply:
     scripts = session.server.scripts
     script = _load(session, body)
+    # Unlike the scripts of EVAL, this one is never evicted from the cache.
     scripts.cache.keep(script)
     return script.name
 

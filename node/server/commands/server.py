@@ -1,4 +1,7 @@
-"""SHUTDOWN, MONITOR and LOLWUT."""
+"""SHUTDOWN, MONITOR and LOLWUT.
+
+SHUTDOWN only blocks its client and queues an *effect*, a request to the runtime (`node/runtime/shutdown.py`).
+"""
 
 from __future__ import annotations
 

@@ -116,6 +116,7 @@ def _conditions_hold(session: ServerSession, argv: Sequence[bytes]) -> bool:
 def execute(session: ServerSession, *conditions: bytes) -> Reply:
     transaction = session.transaction
     if transaction is None:
+        # Arguments that are no conditions get the arity error of a server whose EXEC takes none.
         if conditions and not condition_keys((b"EXEC", *conditions)):
             session.unwatch()
             raise CommandError(EXEC_ARITY)
@@ -158,6 +159,7 @@ def _run_one(session: ServerSession, entry: CommandEntry, argv: Arguments) -> Re
     try:
         if session.restricted:
             server.acl.check_queued(session, entry.spec, argv)
+        # Under `emulate`, an option that the emulated server lacks fails only now, as it would there.
         if server.gates.emulation is not None and session.is_application:
             server.gates.emulation.check_options(entry.spec, Attempt(session, argv))
     except CommandError as error:
@@ -180,7 +182,7 @@ def _run_one(session: ServerSession, entry: CommandEntry, argv: Arguments) -> Re
 def watch(session: ServerSession, *keys: bytes) -> Reply:
     if session.transaction is not None:
         raise CommandError("ERR WATCH inside MULTI is not allowed")
-    if session.watched_changed:
+    if session.watched_changed:  # EXEC will fail anyway
         return OK
     for key in keys:
         session.db.peek(key)  # delete an expired key now, so that it cannot abort EXEC later

@@ -89,9 +89,9 @@ def waitaof(session: ServerSession, numlocal: bytes, numreplicas: bytes, timeout
 
 
 def _end_of_writes(session: ServerSession) -> tuple[int, int]:
-    """The replication offset after the client's last write, and the position of the AOF."""
+    """Return the replication offset after the client's last write, and the AOF's present end."""
     session.server.propagation.flush()  # compiled code leaves finished writes in the buffer
-    if session.is_link:  # the proxy's client may have written on another link
+    if session.is_link:  # a proxy forwards this, and its client may have written on another connection
         session.write_offset = session.server.replication.history.offset
     return session.client.write_offset, session.server.aof.position
 
@@ -111,6 +111,8 @@ def _wait_for_disks(session: ServerSession, here: int, replicas: int, timeout_ms
     """The number of local (0 or 1) and replica AOFs that have synced the client's last write.
 
     The local AOF counts once all writes so far are durable, including those of other clients.
+
+    `here` and `replicas` are the wanted numbers. The result is None if the client blocks for more.
     """
     server = session.server
     offset, position = _end_of_writes(session)

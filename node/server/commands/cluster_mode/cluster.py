@@ -1,6 +1,7 @@
 """The cluster commands that clients use: topology, key slots, READONLY and ASKING.
 
-They are declared in `declarations/cluster.py`.
+They are declared in `declarations/cluster.py`. The *view* is what this node knows of the cluster. An
+`Addressing` picks the hosts and ports that suit a client, for example with or without TLS.
 """
 
 from __future__ import annotations
@@ -59,6 +60,8 @@ def cluster_info_text(server: Server, cluster: ClusterMode) -> bytes:
         text += b"cluster_shared_state:%b\r\n" % (b"ok" if shared.has_caught_up else b"catching-up")
         text += b"cluster_shared_changes:%d\r\n" % shared.store.table.counter
         text += b"cluster_shared_overrides:%b\r\n" % b",".join(shared.config_edits.overridden_directives())
+    # Tools compare replicas by these two: the config epoch and time of the last writes, and after a crash the
+    # offset that nodes.conf has recorded.
     if stamp := server.replication.history.timeline.stamp:
         text += b"cluster_data_stamp:%d-%d\r\n" % stamp
     if cluster.view.recent_offset and not server.replication.history.offset:
@@ -84,6 +87,7 @@ def _spec_info(cluster: ClusterMode) -> bytes:
     desired = cluster.view.desired_state
     plan = cluster.machine.plan
     table = cluster.view.fencing_table
+    # The "keepers" are the nodes that save the table which fences stale nodes.
     # redis-py fails on a second colon in a line, so the texts must have none.
     fields = {
         "cluster_id": desired.cluster_id if desired else "",
@@ -153,6 +157,7 @@ def _hides_slot_map(session: ServerSession, view: ClusterView) -> bool:
         return False
     if view.assigned_bits and session.server.config.cluster_allow_reads_when_down:
         return False
+    # A removed node reports the slots of its former cluster, to which it redirects clients.
     return (view.former_cluster or view).assigned_bits != ALL_SLOTS
 
 
@@ -233,6 +238,7 @@ def cluster_getkeysinslot(session: ServerSession, slot: bytes, count: bytes) -> 
     limit = require_integer(count)
     if not 0 <= number < SLOT_COUNT or limit < 0:
         raise CommandError("ERR Invalid slot or number of keys")
+    # This primary has restarted with no or old data, so a replica may have keys that it lacks.
     if cluster.view.refuses_psync and cluster.view.slot_owner[number] is cluster.view.myself:
         raise CommandError(f"ERR {RESTARTED_EMPTY}")  # a tool would take the slot for moved, and give it away
     if cluster.hidden_slots >> number & 1:
@@ -245,7 +251,10 @@ def cluster_getkeysinslot(session: ServerSession, slot: bytes, count: bytes) -> 
 
 
 def _tombstones(session: ServerSession, slot: int) -> list[bytes]:
-    """Return the deleted keys that a tool must migrate too."""
+    """Return the deleted keys that a tool must migrate too.
+
+    An unanswered MIGRATE may have left a copy of them on the target, which moving them deletes.
+    """
     return [] if session.db.index else tombstones(session.server.context, slot)
 
 

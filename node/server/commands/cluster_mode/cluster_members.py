@@ -1,4 +1,7 @@
-"""The CLUSTER subcommands that change membership, roles and epochs."""
+"""The CLUSTER subcommands that change membership, roles and epochs.
+
+Each parses its arguments into a request for the cluster's state machine, which checks it and gives the reply.
+"""
 
 from __future__ import annotations
 
@@ -89,6 +92,7 @@ def cluster_reset(session: ServerSession, *options: bytes) -> Reply:
     if args not in ((), (b"hard",), (b"soft",)):
         raise CommandError("ERR syntax error")
     reply = cluster.request(Reset(hard=args == (b"hard",)))
+    # The users, functions and directives that the cluster shared become this node's local ones.
     server.shared_state.leave_cluster()
     return reply
 

@@ -1,4 +1,8 @@
-"""The commands for atomic slot migration: those of Valkey 9 and those of Redis 8.4."""
+"""The commands for atomic slot migration: those of Valkey 9 and those of Redis 8.4.
+
+A `Job` is one migration on this node: an *export* on its source, an *import* on its target. A set of slots is
+an integer with one bit for each.
+"""
 
 from __future__ import annotations
 
@@ -170,7 +174,11 @@ def find_target(view: ClusterView, node_id: bytes) -> Node:
 
 
 def check_can_migrate(view: ClusterView, slots: int) -> None:
-    """Raise CommandError unless this node is a working primary with data, and none of the slots is open."""
+    """Raise CommandError unless this node is a working primary with data, and none of the slots is open.
+
+    An *open* slot is migrating or importing key by key. A *witness* only votes. A primary that
+    `feigns_failure` has restarted with no or old data, and waits to be replaced.
+    """
     if not view.myself.is_primary or view.feigns_failure:
         raise CommandError("ERR Slot migration can only be used on primary nodes.")
     if view.myself.is_witness:

@@ -1,4 +1,7 @@
-"""The CLUSTER subcommands that assign and move slots."""
+"""The CLUSTER subcommands that assign and move slots.
+
+Each parses its arguments into a request for the cluster's state machine, which checks it and gives the reply.
+"""
 
 from __future__ import annotations
 
@@ -76,6 +79,7 @@ def cluster_setslot(session: ServerSession, slot: bytes, action: bytes, *rest: b
             session.server.import_replies.hold_setslot(session)
     if request.slot not in cluster.view.importing:
         session.server.imported_keys.slot_closed(request.slot)
+    # An owner gives a slot away only once the new owner has claimed it (`cluster/slot_releases.py`).
     if request.slot in cluster.view.releases and not session.is_replay:
         cluster.releases.block(session, request.slot)
         return NO_REPLY
@@ -85,6 +89,7 @@ def cluster_setslot(session: ServerSession, slot: bytes, action: bytes, *rest: b
 def _delay_ms(session: ServerSession, request: SetSlot) -> int:
     """Return when to try again if the request must not run yet, or 0.
 
+    The result is in milliseconds. A primary that may have been replaced must not end an import yet.
     NODE must not overtake an IMPORTING of the same pipeline, whose reply still waits for the replicas.
     """
     if cluster_of(session).machine.must_wait(request, session.steady_ms):
@@ -94,7 +99,10 @@ def _delay_ms(session: ServerSession, request: SetSlot) -> int:
 
 
 def _request(slot: int, action: bytes, rest: Sequence[bytes]) -> SetSlot:
-    """Parse the action. Valkey's `TIMEOUT ms` is accepted and ignored."""
+    """Parse the action. Valkey's `TIMEOUT ms` is accepted and ignored.
+
+    With NX, MIGRATING does not replace a mark for another target.
+    """
     if len(rest) >= 2 and rest[-2].lower() == b"timeout":
         require_integer(rest[-1])
         rest = rest[:-2]

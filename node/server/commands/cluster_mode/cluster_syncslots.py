@@ -1,6 +1,10 @@
 """CLUSTER SYNCSLOTS: the requests that one side of a slot migration sends to the other.
 
 After ESTABLISH, the connection's commands bypass the dispatcher (`cluster/migration/importer.py`).
+
+A set of slots is an integer with one bit for each. A *whole* database is one above 0, which moves with the
+one slot that routes it, its home slot. A key is *in doubt* if an unanswered MIGRATE may have left an old copy
+of it on another shard (`cluster/doubt_log.py`).
 """
 
 from __future__ import annotations
@@ -61,6 +65,7 @@ def cluster_syncslots(session: ServerSession, kind: bytes, *args: bytes) -> Repl
             return OK
         case protocol.OUTCOME:
             sender, name, slots = _parse_from_member(session, args)
+            # The source keeps its copy until this node has saved a snapshot with the slots.
             if migrations.is_saving(name):
                 return Status(
                     protocol.CANNOT_SAVE if migrations.jobs[name].disk_obstacle else protocol.SAVING
@@ -180,6 +185,7 @@ def _follow(session: ServerSession, kind: bytes, args: tuple[bytes, ...]) -> Rep
 
 
 def _parse_from_member(session: ServerSession, args: tuple[bytes, ...]) -> _Request:
+    """Parse a request. Raises CommandError unless its connection counts as that of a cluster member."""
     request = _parse(args)
     require_member(session.server.context, session, request.sender)
     return request

@@ -55,7 +55,11 @@ def _handoffs(server: Server) -> list[Handoff]:
 
 
 def _adopt(server: Server, handoffs: Sequence[Handoff]) -> None:
-    """Replace all handoffs. One that has ended lasts only while it has keys: empty slots may get no trim."""
+    """Replace all handoffs.
+
+    One whose migration has ended keeps only the slots that still have keys to delete. Redis may send no
+    TRIMSLOTS for empty slots, so the handoff would never go.
+    """
     kept = []
     for handoff in handoffs:
         slots = handoff.slots

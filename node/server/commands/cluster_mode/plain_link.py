@@ -1,4 +1,8 @@
-"""The internal commands that a node sends for the clients of its plain port."""
+"""The internal commands that a node sends for the clients of its plain port.
+
+The plain port is a *proxy* for clients without cluster support (`plain/`). These handlers run on the primary,
+at the other end of the proxy's connection, which is called a *link* here.
+"""
 
 from __future__ import annotations
 
@@ -76,6 +80,7 @@ def plain_scan(session: ServerSession, cursor: bytes, *args: bytes) -> Reply:
     slot = ticket % SLOT_COUNT
     end = SLOT_COUNT
     if served is not None and not session.db.index:
+        # `served` has a byte for each slot, which says whether this node serves it without further checks.
         end = min(served.index(NOT_SERVED, slot), SLOT_COUNT)
     start = server.scan_tickets.redeem(ticket)
     text, keys = cast(tuple[bytes, list[bytes]], scan(session, b"%d" % start, *args))
@@ -87,7 +92,10 @@ def plain_scan(session: ServerSession, cursor: bytes, *args: bytes) -> Reply:
 
 
 def plain_received(session: ServerSession, still_open: bytes) -> Reply:
-    """Acknowledge this link's pops, except for the latest `still_open`. Every link may send it."""
+    """Acknowledge this link's pops, except for the latest `still_open`. Every link may send it.
+
+    With `at-least-once-pops`, a popped element returns to its list unless its client has received it.
+    """
     session.server.pop_log.link_has_received(session, all_but=require_count(still_open))
     return OK
 

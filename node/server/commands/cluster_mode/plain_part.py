@@ -34,7 +34,7 @@ def plain_part(session: ServerSession, *argv: bytes) -> Reply:
             return info_part(session, *arguments)
         case "CLIENT|UNBLOCK":
             return _unblock(session, *arguments)
-        case "SCRIPT|SHOW":
+        case "SCRIPT|SHOW":  # this node's own proxy also remembers the scripts that it has forwarded
             for port in server.plain_ports:
                 if (body := port.forwarding.scripts.find(arguments[0].lower())) is not None:
                     return body
@@ -43,7 +43,7 @@ def plain_part(session: ServerSession, *argv: bytes) -> Reply:
                 port.forwarding.scripts.flush(port.forwarding.pool.upstreams)
             if session.has_slots or server.gates.is_script_suspended:  # a primary gets the command itself
                 return OK
-        case "PUBSUB|NUMPAT":
+        case "PUBSUB|NUMPAT":  # the names, so that the proxy can count each pattern once
             return list(server.pubsub.patterns)
         case "PUBSUB|NUMSUB":
             return [each for name in arguments for each in (name, _subscribers(server, name))]
@@ -66,6 +66,7 @@ def _subscribers(server: Server, channel: bytes) -> int:
 
     A link stands for its client. But for key events a client may have several, so its proxy counts it.
     """
+    # Only the channels of keyspace notifications hear any class of events.
     if not classes_heard(Kind.CHANNEL, channel):
         return len(server.pubsub.channels.get(channel, ()))
     subscriptions = [each.subscriptions for each in server.sessions.values() if not each.is_link]

@@ -1,7 +1,8 @@
 """The internal commands that run a plain client's command on a set of slots. See `plain/all_slots.py`.
 
-Both reply with the slots that they have covered, and the result. Every link has the permission of MULTI. That
-of the client's command is checked here.
+A proxy sends them for its clients without cluster support, on a connection that is called a *link*. Both take
+a bitmap of slots, and reply with those that they have covered, and the result. They need only the permission
+of MULTI, which every link has. That of the client's command is checked here.
 """
 
 from __future__ import annotations
@@ -50,6 +51,7 @@ def plain_flush(session: ServerSession, bitmap: bytes, *argv: bytes) -> Reply:
         return [bits_to_bitmap(covered), entry.handler(session, *argv[1:])]
     require_flush_mode(argv[1:])
     databases = session.keyspace.databases if entry.spec.name == "FLUSHALL" else [session.db]
+    # The deletions are propagated instead of this command.
     session.propagated = []
     ends_ns = session.clock_ns() + SLICE_NS
     for slot in slots_of(covered):
@@ -83,7 +85,10 @@ def _is_whole_node(session: ServerSession, slots: int) -> bool:
 
 
 def _flush_slot(session: ServerSession, database: Database, slot: int) -> None:
-    """Delete and propagate a database's keys that belong to a slot. If that is its home slot, all do."""
+    """Delete and propagate a database's keys that belong to a slot.
+
+    A database with a *home slot* is routed by that slot alone, so all its keys belong to it.
+    """
     propagation = session.server.propagation
     if database.home_slot == slot:
         database.flush(lazily=True)

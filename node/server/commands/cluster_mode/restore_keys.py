@@ -35,6 +35,7 @@ def restore_keys(session: ServerSession, *args: bytes) -> Reply:
 
     Routing uses only the first key, so this function checks that the others are in the same slot.
     """
+    # The sender deletes its keys when it gets the reply, so that waits until our replicas have them.
     session.hold_import_reply()
     if session.can_wait and any(map(takes_long, args[2::3])):
         return session.run_in_steps(_prepare(session, args))
@@ -74,6 +75,7 @@ def _restore(session: ServerSession, args: tuple[bytes, ...], decoded: dict[byte
     arrivals = session.server.imported_keys
     if existing and not (arriving.replace or arrivals.are_unchanged(slot, existing)):
         raise CommandError(BUSY_KEY)
+    # This node owns the slot, and the arriving key may be the old copy that its own unanswered MIGRATE left.
     if not arriving.replace and may_be_outdated(session.server.context, slot, values):
         raise CommandError(BUSY_KEY)
     require_room(session, values, sum(map(len, args)))
@@ -99,5 +101,6 @@ def _propagate(session: ServerSession, values: dict[bytes, Value], bodies: dict[
                 session.propagate(*argv)
             continue
         expiry = session.db.expiry(key) or 0
+        # A value that is slow to encode goes on as it came, with the footer of a DUMP payload.
         payload = seal(bodies[key], version_for(value)) if dumps_in_steps(value) else dump(value)
         session.propagate(b"RESTORE", key, b"%d" % expiry, payload, b"REPLACE", b"ABSTTL")

@@ -1,6 +1,8 @@
 """SENTINEL: what clients and charts ask a Sentinel, answered by each node of a single shard.
 
 The queries are not administrative, unlike in Redis. One ACL user can then find the primary and use it.
+
+With `cluster-single-shard`, the cluster has one shard, and each of its nodes also plays a Sentinel for it.
 """
 
 from __future__ import annotations
@@ -110,6 +112,7 @@ def sentinel_ckquorum(session: ServerSession, name: bytes) -> Reply:
     usable = f"{shard.usable_sentinels} usable Sentinels."
     if (cluster := session.server.cluster) is None:
         raise CommandError(LOADING)
+    # With so few voters, the loss of the primary would leave no majority.
     is_too_small = len(cluster.view.voter_ids) <= shard.quorum
     if missing := NO_MAJORITY if is_too_small else cluster.machine.why_no_quorum():
         raise CommandError(f"NOQUORUM {usable} {missing}")

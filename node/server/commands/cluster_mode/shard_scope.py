@@ -12,7 +12,8 @@ from shoal.node.server.state.link_proof import require_member
 def shard_scope(session: ServerSession, node_id: bytes, *args: bytes) -> Reply:
     """Limit this connection's next query to some slots and keys.
 
-    The sender must be a member that means us.
+    The query is one for all shards, such as FT.SEARCH. The sender must be a member of the cluster, and
+    `node_id` must be ours, because another node may have had this address.
     """
     require_member(session.server.context, session)
     if node_id != cluster_of(session).view.myself.id.encode():

@@ -1,4 +1,7 @@
-"""CLUSTER CONFIG-SET, and the internal command with which nodes exchange the shared state."""
+"""CLUSTER CONFIG-SET, and the internal command with which nodes exchange the shared state.
+
+With `cluster-shared-state`, all nodes have the same users, functions and shared directives.
+"""
 
 from __future__ import annotations
 
@@ -17,6 +20,7 @@ def cluster_config_set(session: ServerSession, *args: bytes) -> Reply:
     if (shared := session.shared_state) is None:
         raise CommandError(IS_OFF)
     _require_config_set(session, args)
+    # The permission is checked again once a majority has answered, because it may have been revoked.
     return change_on_all_nodes(session, shared, args, lambda: _require_config_set(session, args))
 
 

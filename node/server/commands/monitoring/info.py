@@ -1,4 +1,8 @@
-"""INFO and TIME."""
+"""INFO and TIME.
+
+The *plain port* is a proxy that shows the cluster as one server (`plain/info.py`). It adds up the figures of
+all nodes, which it asks over connections that are called *links*.
+"""
 
 from __future__ import annotations
 
@@ -46,6 +50,7 @@ def info(session: ServerSession, *sections: bytes) -> Reply:
         text = (plain_info_text if hides_cluster else info_text)(session.server, wanted)
         if wanted:
             text = "\r\n".join(filter(None, [text, *plug_in_sections(session, wanted)]))
+        # This section is Shoal's. It lists the conditions that keep the node from serving or working in full.
         if "reasons" in map(str.lower, wanted):
             text = "\r\n".join(filter(None, [text, f"# Reasons\r\n{reporting.info_lines(session.server)}"]))
         if session.client.is_link and cluster_info.needs_all_nodes(wanted):
@@ -66,7 +71,10 @@ def _what_is_missing(session: ServerSession) -> str:
 
 
 def info_part(session: ServerSession, *sections: bytes) -> Reply:
-    """What this node adds to the INFO of a plain port."""
+    """Return the sections of this node that the proxy adds up, for the INFO of a plain port.
+
+    A node without slots contributes only to those about clients, statistics and errors.
+    """
     if session.server.loading and session.has_slots:  # with `loading:1`, all databases' clients would wait
         raise CommandError(LOADING)
     wanted = [section.decode("utf-8", "replace").lower() for section in sections]

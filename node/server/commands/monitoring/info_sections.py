@@ -91,6 +91,7 @@ def chosen_sections(wanted: Iterable[str]) -> Collection[str]:
 
 
 def _version_lines(release: Release) -> str:
+    """The version fields of the server that the directive `emulate` names."""
     lines = f"redis_version:{release.redis_version}\r\n"
     if release.is_valkey:
         lines += f"server_name:valkey\r\nvalkey_version:{release.version}\r\n"
@@ -171,8 +172,8 @@ def _shutdown(server: Server) -> str:
 def _clients(server: Server, *, as_standalone: bool = False) -> str:
     """The section `clients`.
 
-    With `as_standalone`, the sum over all nodes has each plain client once: it counts on its proxy, or by its
-    link if it waits or watches.
+    `as_standalone` is for the proxy, which adds up all nodes. Each of its clients must then count once: on
+    its proxy, or by the proxy's connection (link) to a primary if it waits or watches there.
     """
     replicas = subscribers = watching = with_deadline = most_output = 0
     watched: set[object] = set()
@@ -247,6 +248,7 @@ def _memory(server: Server) -> str:
     used = memory.used_bytes(uncounted)
     peak = memory.peak_bytes
     backlog_bytes = memory.backlog_bytes
+    # The interpreter's own memory does not count as used, and is no fragmentation either.
     expected_resident = used + memory.startup_bytes
     dataset = keyspace.data_bytes
     overhead = used - dataset
@@ -552,7 +554,7 @@ def _keyspace(server: Server) -> str:
     lines = [
         f"db{db.index}:keys={len(db)},expires={db.store.expiry_count},avg_ttl={average_ttl_ms(db)}\r\n"
         for db in server.keyspace.databases
-        if db.store and not db.is_hidden_copy
+        if db.store and not db.is_hidden_copy  # a slot migration hides its copy of a database
     ]
     return "".join(lines)
 

@@ -25,6 +25,10 @@ _COPYING = CopyJob.SAVE, CopyJob.AOF_REWRITE, CopyJob.FULL_SYNC, CopyJob.MIGRATI
 
 
 def held_by_jobs(server: Server) -> tuple[int, ...]:
-    """The size of each of `ACCOUNTS`."""
+    """Return the bytes of each of `ACCOUNTS`, in that order.
+
+    The first four are what a running snapshot holds, such as values that were copied before a write. Then
+    come the replies that wait for replicas in durable mode, and the elements that `at-least-once-pops` keeps.
+    """
     replies = 0 if server.durable is None else server.durable.held.held_bytes
     return *map(server.keyspace.copies.held_by, _COPYING), replies, server.context.pops.memory_bytes

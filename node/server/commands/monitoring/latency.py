@@ -198,6 +198,7 @@ def latency_histogram(session: ServerSession, *commands: bytes) -> Reply:
 
 
 def _is_wanted(name: str, wanted: list[str]) -> bool:
+    """Whether a command is named, or its container is: `config` selects `config|get` too."""
     return name in wanted or name.partition("|")[0] in wanted
 
 

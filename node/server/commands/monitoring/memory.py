@@ -94,6 +94,7 @@ def memory_stats(session: ServerSession) -> Reply:
     peak = memory.peak_bytes
     overhead = used - dataset
     resident = server.host.resident_bytes()
+    # The interpreter's own memory does not count as used, and is no fragmentation either.
     expected_resident = used + memory.startup_bytes
     return {
         b"peak.allocated": peak,

@@ -63,7 +63,7 @@ def _describe(entry: SlowEntry) -> Reply:
     return [
         entry.id,
         entry.unix_time,
-        entry.measure,
+        entry.measure,  # microseconds, or bytes in the logs of large requests and replies
         list(entry.arguments),
         entry.address.encode(),
         entry.client_name,

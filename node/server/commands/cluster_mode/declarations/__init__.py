@@ -5,5 +5,5 @@ from shoal.node.commands.spec import Handler
 
 
 def handler(module: str, name: str) -> Handler:
-    """Name a function in a module of the parent package."""
+    """Return a handler that imports the function `name` from a module of the parent package on first use."""
     return lazy(f"shoal.node.server.commands.cluster_mode.{module}", name)
