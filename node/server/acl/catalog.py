@@ -123,7 +123,10 @@ class Catalog:
         return self._by_name.get(name.decode("latin-1").lower())
 
     def is_private(self, name: bytes) -> bool:
-        """Whether the command is internal to Shoal nodes. Rules about it are ignored."""
+        """Whether a command takes the permission of another, as those between nodes do.
+
+        It has no bit of its own, so rules about it are ignored.
+        """
         return name in self._private
 
     def is_unsupported(self, name: bytes) -> bool:

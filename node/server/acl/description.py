@@ -17,6 +17,7 @@ def describe_rules(user: User) -> list[bytes]:
 
 
 def describe_permissions(user: User) -> list[bytes]:
+    """Return the rules about keys, channels and commands. Each selector but the root is in parentheses."""
     others = [b"(%b)" % describe_selector(selector) for selector in user.selectors[1:]]
     return [*_rules_of(user.root), *others]
 

@@ -54,7 +54,11 @@ class AclLog:
         now_ms: int,
         limit: int,
     ) -> None:
-        """Add an entry or merge it with a duplicate. Keep at most `limit` entries."""
+        """Add an entry or merge it with a duplicate. Keep at most `limit` entries.
+
+        `context` is toplevel, multi or lua, `subject` is the denied command, key or channel, and `client` is
+        the client's line of CLIENT LIST.
+        """
         new = LogEntry(self._next_id, reason, context, subject, user, client, now_ms, now_ms)
         known = next(
             (entry for entry in islice(self.entries, MERGE_CANDIDATES) if entry.is_duplicate_of(new)), None

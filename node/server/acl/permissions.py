@@ -16,6 +16,7 @@ from shoal.node.server.acl.users import User
 
 EVERY_KEY = b"*"
 _MAY_HIDE_A_STAR = re.compile(rb"\[|\\\*$")
+"""Finds a bracket or a backslash that could make a pattern's last star a literal one."""
 
 KeyTest = Callable[[bytes], bool]
 
@@ -31,6 +32,7 @@ class Reason(IntEnum):
 
     @property
     def label(self) -> str:
+        """The name in INFO's `acl_access_denied_` fields and in error messages."""
         return {Reason.COMMAND: "cmd"}.get(self, self.name.lower())
 
 

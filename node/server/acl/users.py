@@ -59,12 +59,15 @@ class User:
             return False
         digest = digest_of(password)
         is_valid = self.needs_no_password
-        for own in self.passwords:
+        for own in self.passwords:  # all are compared in constant time, so the duration reveals nothing
             is_valid |= hmac.compare_digest(digest, own)
         return is_valid
 
     def accepts_all_of(self, other: User) -> bool:
-        """Whether every password of another user is valid for this one."""
+        """Whether every password of another user is valid for this one.
+
+        Given an earlier copy of this user, it tells whether a client that logged in then still could.
+        """
         has_all = not other.needs_no_password and other.passwords.keys() <= self.passwords.keys()
         return self.enabled and (self.needs_no_password or has_all)
 

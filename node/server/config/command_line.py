@@ -96,9 +96,11 @@ def parse_command_line(arguments: Sequence[str]) -> CommandLine:
         is_last = position == len(arguments) - 1
         if arg == "-" and (position == 0 or is_last):
             reads_standard_input = True
+        # As in Redis, the argument after a name is its value, even if it begins with two hyphens.
         elif arg.startswith("--") and not expects_value:
             lines.append(arg[2:])
             expects_value = _is_name_only(arg)
+            # The exception is `--save` without a value, which turns snapshots off.
             if arg == "--save" and (is_last or arguments[position + 1].startswith("--")):
                 lines[-1] += ' ""'
                 expects_value = False
@@ -130,7 +132,10 @@ def _is_name_only(arg: str) -> bool:
 
 
 def load_config(command_line: CommandLine, files: Files, defaults: str = "") -> Config:
-    """Read all sources of configuration in order, after `defaults`. Raises StartupStopped on any error."""
+    """Read all sources of configuration in order, after `defaults`. Raises StartupStopped on any error.
+
+    `defaults` is the configuration lines in the environment variable SHOAL_DEFAULTS.
+    """
     config = Config()
     reader = ConfigReader(config, lambda pattern: _included(pattern, config.dir, files), awaits_plug_ins=True)
     texts = [ConfigText("SHOAL_DEFAULTS", defaults)]
@@ -164,6 +169,7 @@ def load_config(command_line: CommandLine, files: Files, defaults: str = "") -> 
 def _included(pattern: str, directory: str, files: Files) -> list[ConfigText]:
     """Read the files that match. A relative pattern starts from the current value of `dir`."""
     if _WILDCARD.search(pattern):
+        # A wildcard in the directory's own name must match only itself.
         escaped = _WILDCARD.sub(r"[\g<0>]", directory)
         paths = files.matching(posixpath.join(escaped, pattern).removeprefix("./"))
     else:

@@ -55,7 +55,10 @@ ReadInclude = Callable[[str], list[ConfigText]]
 
 
 class ConfigReader:
-    """Reads one or more texts, in order, into one `Config`."""
+    """Reads one or more texts, in order, into one `Config`.
+
+    With `awaits_plug_ins`, a line that may set a plug-in's directive is kept for `read_plug_in_lines`.
+    """
 
     def __init__(self, config: Config, read_include: ReadInclude, *, awaits_plug_ins: bool = False) -> None:
         self.config = config
@@ -90,6 +93,7 @@ class ConfigReader:
         values = args[1:]
         directive = DIRECTIVES.get(name)
         if directive is not None:
+            # Several arguments may come as one quoted string, as in `--save "60 1"`.
             if directive.is_variadic and len(values) == 1 and values[0]:
                 values = split_line(values[0])
             elif not directive.is_variadic and len(values) != 1:

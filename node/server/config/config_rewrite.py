@@ -28,6 +28,7 @@ def rewritten(
     old_lines = old_text.removesuffix("\n").split("\n") if old_text else []
     line_end = "\r" if old_text.partition("\n")[0].endswith("\r") else ""
     up_to_date = _up_to_date(old_lines, config)
+    # Each outdated line of the file takes the next of these. What is left in the end is appended.
     pending = _lines_to_write(config)
     mentioned: set[str] = set()
     remaining_users = list(users)

@@ -63,6 +63,7 @@ def directive(name: str, declaration: Directive[T]) -> Setting[T]:
     if name in DIRECTIVES:
         raise ValueError(f"the directive {name} is declared twice")
     declaration.name = declaration.attribute = name
+    # `origin` says which other servers know the directive. Only those of Redis 8's modules have no dot.
     if "." in name:
         declaration.origin = "shoal"
     elif declaration.origin != "shoal":

@@ -1,4 +1,9 @@
-"""Derives from the declarations which versions of Redis and Valkey have a command or an argument."""
+"""Derives from the declarations which versions of Redis and Valkey have a command or an argument.
+
+The directive `emulate` uses this to refuse what a `Release` lacks. A `Series` is a major and a minor version.
+An `Origin` has the exceptions to a declaration's `since`, and a *form* is a newer way to call a command that
+no keyword marks (`node/commands/origins.py`).
+"""
 
 from __future__ import annotations
 
@@ -65,6 +70,7 @@ def availability_of(spec: CommandSpec) -> Availability:
         return EVERYWHERE
     if is_from(spec, _MODULES):
         return Availability(max(series_of(spec.since), _BUNDLED_SINCE), None)
+    # A container must stay if a plug-in has added a subcommand to it.
     if spec.handler is None and any(child.plug_in for child in spec.subcommands.values()):
         return EVERYWHERE
     return availability(spec.since, spec.origin)
@@ -87,6 +93,7 @@ def as_in(release: Release, spec: CommandSpec) -> CommandSpec | None:
     children = {name: kept for name, child in spec.subcommands.items() if (kept := as_in(release, child))}
     arguments = _arguments_in(release, spec.arguments)
     arity = spec.arity
+    # Without its newer options, a command of single words has a fixed arity.
     if len(arguments) < len(spec.arguments) and all(map(_is_one_word, arguments)):
         arity = spec.min_args
     return replace(spec, arity=arity, arguments=arguments, subcommands=children)

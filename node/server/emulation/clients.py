@@ -1,4 +1,7 @@
-"""Describes the client of a refused command, for a report that cannot name the line which has sent it."""
+"""Describes the client of a command that `emulate` has refused, for the summary of a test run.
+
+The node cannot name the line of code that has sent the command, so it names the client and its library.
+"""
 
 from __future__ import annotations
 

@@ -3,6 +3,9 @@
 A server finds out that it lacks something at one of two moments, which differ in a transaction. It looks up
 the name and checks the arity before anything else, so MULTI does not queue the command. Only the handler sees
 an unknown option, so that error is one element of EXEC's reply.
+
+The directive `emulate` names that server, the *release*. A *form* is a newer way to call a command that no
+keyword marks, such as CONFIG GET with several patterns.
 """
 
 from __future__ import annotations
@@ -133,12 +136,14 @@ class Emulation:
         if missing := self._find_missing(spec, attempt):
             self._report(spec, missing.description, missing.needs, attempt)
             raise CommandError(missing.error)
+        # This is EVAL, FCALL or the like. A refusal inside the script is reported with this call.
         if spec.group == "scripting" and spec.keys:
             self.script_call = attempt.argv
 
     def lookup_error(self, attempt: Attempt, *, is_known: bool) -> CommandError | None:
         """Return the release's error for a command that Shoal itself rejects, if the release lacks it.
 
+        `is_known` says whether Shoal has a command of that name. With None, Shoal's own error stands.
         Libraries probe for a command by sending it without arguments, and tell the two errors apart.
         """
         argv = attempt.argv

@@ -1,4 +1,7 @@
-"""Each release's wording for a command that it does not know. Libraries match these texts."""
+"""Each emulated release's wording for a command that it does not know. Libraries match these texts.
+
+A release `is_rebranded` if its replies no longer name Redis, as from Valkey 8.0 on.
+"""
 
 from __future__ import annotations
 

@@ -14,6 +14,7 @@ def why_not_ready(server: Server) -> str | None:
     A node that refuses only writes, because its memory or disk is full, is ready: it still serves reads.
     """
     for condition, message in active_conditions(server):
+        # A condition, such as loading, counts if it stops all commands on keys or a rolling restart.
         if condition.stops in (Stops.KEYS, Stops.ROLLOUT):
             return message
     return None
@@ -28,6 +29,7 @@ def why_not_primary(server: Server) -> str | None:
         return why_not_ready(server)
     if not cluster.view.myself.slot_count:
         return "owns no slots"
+    # In a short outage, the primary of a single shard makes commands wait instead of refusing them.
     if server.gates.delays_clients:  # a load balancer would close the connections that are waiting
         return why_not_ready(server)
     return why_not_ready(server) or why_unavailable(server.context, is_write=True).lower() or None

@@ -4,5 +4,5 @@ Every directive of Redis 7.0 is here, so that a configuration file written for R
 are Redis's unless the declaration explains the difference. A directive that does nothing in Shoal gives the
 reason in its `caveat`.
 
-Start with `network.py`. These modules import only `directive_types.py` and `directive_syntax.py`.
+Start with `network.py`. Of `config/`, they import only `directive_types.py` and `directive_syntax.py`.
 """

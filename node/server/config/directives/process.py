@@ -43,6 +43,7 @@ def _title_template(template: str) -> None:
 
 
 def _release(name: str) -> None:
+    """Raise DirectiveError unless the value of `emulate` is empty, or names a known Redis or Valkey."""
     try:
         if name:
             find_release(name)
