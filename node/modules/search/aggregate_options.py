@@ -1,4 +1,8 @@
-"""Parses the options of FT.AGGREGATE into stages, and works out which fields they need from the documents."""
+"""Parses the options of FT.AGGREGATE into stages, and works out which fields they need from the documents.
+
+The stages are in `aggregation/`. `Arrange` does SORTBY, LIMIT or both. `Reveal` is internal: it replaces a
+value that was taken from the index, where it may be in lower case, with the document's own.
+"""
 
 from __future__ import annotations
 
@@ -81,7 +85,7 @@ class AggregateOptions(Options):
         self.read(Words(arguments), _READERS, _SWITCHES)
 
     def copied(self) -> Self:
-        """Return a copy whose attributes, loads and stages may be changed."""
+        """Return a copy for `resolve` to change. Of the stages, it changes only `Arrange` and `Reveal`."""
         options = copy(self)
         options.plans = {}
         options.loads = self.loads.copy()

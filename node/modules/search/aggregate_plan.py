@@ -1,4 +1,4 @@
-"""Plans each shape of an aggregation once: which fields it loads, and which stages run on the shards.
+"""Plans an aggregation once for its options: which fields it loads, and which stages run on the shards.
 
 A plan is cached with its options, under a key that has everything else from which it is made. It refers to
 no index, document, synonym, user or database. So nothing has to invalidate it.
@@ -55,7 +55,11 @@ class Plan:
 def plan_for(
     call: Call, parsed: AggregateOptions, definition: Definition, distance_names: list[bytes], is_ranked: bool
 ) -> Plan:
-    """Return the cached plan, or make it. If the matches are ranked across shards, no stage runs on those."""
+    """Return the cached plan for these options and this schema, or make it.
+
+    `distance_names` are the columns that the query's vector searches give. `is_ranked` says that the best
+    matches are chosen across shards, as for KNN. Then no stage can run on the shards.
+    """
     max_rows = MAX_AGGREGATE_RESULTS(call)
     key = (definition.fingerprint, max_rows, is_ranked, *distance_names)
     plan: Plan | None = parsed.plans.get(key)

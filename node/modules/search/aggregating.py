@@ -2,6 +2,10 @@
 
 A shard runs the leading stages that treat each row by itself. If the next one is a GROUPBY or has a limit,
 the shard sends only its subtotals or its best rows. The node that was asked does the rest.
+
+A `Stream` (`aggregation/batches.py`) is a generator of row batches, in which None marks a point where other
+clients may run. The budget counts work with `spend`, and memory with `hold` and `release`. An index is
+*spread* if other shards have some of its documents.
 """
 
 from __future__ import annotations
@@ -191,6 +195,7 @@ class Aggregation(QueryRequest):
             raise CommandError(f"TRYAGAIN The index {shown(name)} was replaced during the query")
 
     def close(self) -> None:
+        """End the query: stop following the index, and release all memory that its budget holds."""
         self._stop_reading()
         self.budget.release(self.budget.size)
 
@@ -221,6 +226,7 @@ class Aggregation(QueryRequest):
         if first is not None and not first.keys and first.wanted is not None:
             most = max(first.wanted, 1)
         if self._plan.is_paged:
+            # One row more than a page tells whether that page is the last.
             most = min(most, max(self.page_size + 1, MIN_CURSOR_BATCH))
         yield from reader.rows(loader, oldest_first=oldest_first and not self.nearest, most=most, first=first)
         set_aside += reader.finish()
@@ -263,6 +269,7 @@ class Aggregation(QueryRequest):
     def shard_rows(self, set_aside: list[bytes]) -> Stream:
         """Yield what this shard sends to the node that was asked."""
         stage = self._next
+        # With a limit, only this shard's first `wanted` rows can be in the result. The offset applies later.
         is_cut = isinstance(stage, Arrange) and stage.limit is not None
         oldest_first = self._plan.is_paged or (is_cut and self._needs_order)
         units = ROUND_UNITS if self._plan.is_paged else math.inf

@@ -1,4 +1,8 @@
-"""The commands that read indexes. Those about documents ask all shards."""
+"""The commands that read indexes. Those about documents ask all shards.
+
+`ask_shards` (`cluster/queries.py`) takes a `part`, which computes one node's answer, and a `merge`, which
+makes the reply from all answers. An `entry` is an index's item in the catalog (`schema/catalog.py`).
+"""
 
 from __future__ import annotations
 
@@ -33,6 +37,7 @@ _STAGES = frozenset((b"LOAD", b"APPLY", b"GROUPBY"))
 
 
 def ft_search(call: Call, name: bytes, *words: bytes) -> Reply:
+    """Run FT.SEARCH. If that takes long, `with_pauses` serves other clients and calls `_attempt` again."""
     return with_pauses(call, partial(Search, call, name, words), _attempt)
 
 
@@ -72,6 +77,7 @@ def ft_explain(call: Call, name: bytes, *words: bytes) -> Reply:
 
 
 def ft_list(call: Call) -> Reply:
+    """Return the names of the indexes. A database that lives on one shard and has none lists database 0's."""
     catalog = call.shared_data(Catalog) if inherits_indexes(call) else call.module_data(Catalog)
     return SetReply(list(catalog.entries))
 
@@ -132,7 +138,11 @@ _FOR_SHARDS: dict[bytes, tuple[Callable[..., Reply], range]] = {
 
 
 def ft_shard(call: Call, *arguments: bytes) -> Reply:
-    """Run one shard's part of a query that another node has taken."""
+    """Run FT._SHARD: this shard's part of a query that a client has sent to another node.
+
+    The arguments are the index's name and version, the command, and its arguments after the index. A shard
+    that is still building an index which it got late refuses all but FT.INFO, which reports that progress.
+    """
     words = Words(arguments)
     entry = check_version(call, words)
     name = words.choice("the command", list(_FOR_SHARDS))

@@ -1,5 +1,8 @@
 # cython: annotation_typing=False
-"""Stores the entries of terms, and the numbers of a field. The classes in `index/` add the lookups."""
+"""Stores the entries of terms, and the numbers of a field. The classes in `index/` add the lookups.
+
+An *entry* is a posting: one integer with a document's id in its high bits, so that entries sort by id.
+"""
 
 from __future__ import annotations
 
@@ -192,6 +195,7 @@ class PairChunks:
 
     def chunk_of(self, number: float, id_: int) -> int:
         """Return the number of the chunk in which a pair belongs."""
+        # With `id_ + 1`, a chunk whose lowest pair equals this one counts too.
         return _pairs_below(self._first_numbers, self._first_ids, number, id_ + 1)
 
     def add(self, number: float, id_: int) -> None:

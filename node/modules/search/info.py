@@ -89,6 +89,7 @@ def merge_info(call: Call, definition: Definition, parts: Sequence[Part]) -> Rep
     stop_words = definition.own_stop_words
     return {
         b"index_name": definition.name,
+        # The last option, SKIPINITIALSCAN, is not listed.
         b"index_options": [option for option in INDEX_OPTIONS[:-1] if option in definition.options],
         b"index_definition": _definition(definition),
         b"attributes": [_attribute(field, definition.is_json, call.protocol) for field in definition.fields],
@@ -181,6 +182,7 @@ def _attribute(field: Field, is_json: bool, protocol: int) -> Reply:
         details[b"distance_metric"] = vector.metric
         if vector.algorithm == b"HNSW":
             details |= {b"M": vector.links, b"ef_construction": vector.ef_construction}
+    # UNF means that a sort value keeps its case, which one from JSON always does.
     present = field.flags | {b"UNF"} if is_json and b"SORTABLE" in field.flags else field.flags
     flags = [flag for flag in _FLAGS if flag in present]
     if protocol == 3:

@@ -31,7 +31,10 @@ def ft_dictlist(call: Call) -> Reply:
 
 
 def ft_databases(call: Call) -> Reply:
-    """Return the numbers of the databases that have definitions of their own. Tombstones do not count."""
+    """Return the numbers of the databases that have indexes or dictionaries of their own.
+
+    The names of dropped indexes, which a database may keep (`schema/dropped_names.py`), do not count.
+    """
     return [
         database.index
         for database in call.keyspace.databases_with_definitions()

@@ -216,5 +216,6 @@ def _whole_letters(text: bytes) -> bytes:
 
 
 def _single_spaced(text: bytes) -> bytes:
+    """Replace each run of white space with one space. Most texts need no regular expression for that."""
     text = text.translate(_TO_SPACES)
     return _SPACES.sub(b" ", text) if text.find(b"  ") >= 0 else text

@@ -2,6 +2,10 @@
 """Scores and ranks a few matches. A call of numpy costs as much as a compiled loop over hundreds of them.
 
 The results have the same bits as those of numpy, which takes over beyond `FEW` of `index/loops.py`.
+
+An *id* is a document's number in the index, and an array *by id* is indexed with it. A *serial* rises with
+each document that is indexed, so a lower one means an older document. An *entry* is a posting, packed into an
+integer. `array_casts` gives an array's C pointer, which has no bounds checks.
 """
 
 from __future__ import annotations
@@ -280,7 +284,7 @@ def add_at(sums: Any, groups: Any, numbers: Any) -> None:
 
 
 def lower_at(minimums: Any, groups: Any, ranks: Any) -> None:
-    """Lower the minimum of each group to the ranks of its rows."""
+    """Lower each group's minimum to the least `ranks` of its rows. `groups` has each row's group."""
     groups = ascontiguousarray(groups, _INTEGER)
     ranks = ascontiguousarray(ranks, _INTEGER)
     minimum_of = array_casts.integers(minimums)
@@ -323,7 +327,7 @@ def vector_of(blob: bytes, is_scaled: bool) -> Any:
 
 
 def first_rows(ids: Any, rows: Any) -> Any:
-    """Return `rows[ids]` without the negative ones."""
+    """Return the row of each document's first vector. `rows` is by id, and its -1 for none is skipped."""
     ids = ascontiguousarray(ids, _INTEGER)
     count = 0
     capacity = len(rows)

@@ -1,4 +1,8 @@
-"""Runs a query on this node's index. FT.SEARCH and FT.AGGREGATE both start here."""
+"""Runs a query on this node's index. FT.SEARCH and FT.AGGREGATE both start here.
+
+The planner turns the query's tree into a `Step` (`query/steps.py`), which can `find` the ids of all matching
+documents or `test` given ones. A query's `root` is None if it is empty or has only stop words.
+"""
 
 from __future__ import annotations
 
@@ -165,7 +169,7 @@ def find_matches(
 
 
 def _distances_of(ids: Ids, found: Neighbors | None) -> Vector:
-    """Return the distance of each id among those that a vector search has `found`, or else NaN."""
+    """Return the distance of each id, or NaN. `found` has the ids and distances from a vector search."""
     if found is None or not len(found[0]):
         return np.full(len(ids), np.nan)
     if ids is found[0]:

@@ -41,6 +41,7 @@ def ft_drop_if_present(call: Call, name: bytes, *options: bytes) -> Reply:
 
 
 def ft_del(call: Call, name: bytes, key: bytes, *options: bytes) -> Reply:
+    """Delete a document's key, and return 1 if it existed. The index must exist, but need not list it."""
     _only_option("FT.DEL", options)  # DD makes no difference
     named_entry(call, name)
     return int(delete_document(call, call.db, key))

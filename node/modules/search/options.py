@@ -118,6 +118,7 @@ class Options:
         self.slop = -1 if words.skip(b"-1") else words.count("SLOP")
 
     def read_in_fields(self, words: Words) -> None:
+        """Read the counted fields of INFIELDS. With a count of 0, all fields are searched."""
         self.in_fields = frozenset(words.counted("INFIELDS")) or None
 
     def read_in_keys(self, words: Words) -> None:

@@ -1,4 +1,8 @@
-"""Runs the attempts at a long FT.SEARCH, and the steps between them. See `query/progress.py`."""
+"""Runs the attempts at a long FT.SEARCH, and the steps between them. See `query/progress.py`.
+
+An *attempt* runs the whole query without a pause. One that takes too long raises `UnfinishedError`, whose
+`steps` finish its slow loop while other clients are served. The next attempt reuses their results.
+"""
 
 from __future__ import annotations
 

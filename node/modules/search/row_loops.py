@@ -1,5 +1,9 @@
 # cython: annotation_typing=False
-"""Reads the fields that the rows of FT.SEARCH show, and turns the columns of any query into rows."""
+"""Reads the fields that the rows of FT.SEARCH show, and turns the columns of any query into rows.
+
+A `Layout` (`rows/layout.py`) says which fields and vector distances a row shows. An aggregation's column is a
+list, a numpy array with NaN for null, or dictionary-encoded strings with `codes` and `texts`.
+"""
 
 from __future__ import annotations
 
@@ -35,6 +39,7 @@ def read_rows(
 ) -> tuple[list[Any], list[Any]]:
     """Return each key's payload, and its alternating names and values.
 
+    `distances` has a value for each key. With `as_array`, a JSON path shows all its matches, as in dialect 3.
     RETURN can name one large field many times, so `max_bytes` limits its fields, unless it is 0.
     """
     payloads: list[Any] = [None] * len(keys)
@@ -215,7 +220,10 @@ def field_maps(
     nullable: set[bytes],
     listed: Callable[[Any], list[Any]],
 ) -> list[dict[bytes, Any]]:
-    """Return each row's fields, without hidden columns. Those that have `places` come last, in that order."""
+    """Return each row's fields, without hidden columns. Those that have `places` come last, in that order.
+
+    `listed` converts a column to a list. A null is left out, unless its column is among the `nullable` ones.
+    """
     rows: list[dict[bytes, Any]] = [{} for _ in range(count)]
     names = [name for name in columns if name not in places and not _is_hidden(name)]
     names += [name for name in places if name in columns]
@@ -228,4 +236,5 @@ def field_maps(
 
 
 def _is_hidden(name: bytes) -> bool:
+    """Whether a column is internal. A client cannot name one that begins with a zero byte."""
     return name.startswith(b"\0")

@@ -1,4 +1,9 @@
-"""FT.SEARCH. Each shard finds its best rows, and the node that was asked merges them into one page."""
+"""FT.SEARCH. Each shard finds its best rows, and the node that was asked merges them into one page.
+
+`ids` are the matching documents' numbers in the index, and a *position* is an index into `ids`. A document's
+*serial* is higher the later it was indexed, and breaks ties. An index is *spread* if other shards have some
+of its documents. `index.sort_values` has the strings of the SORTABLE fields.
+"""
 
 from __future__ import annotations
 
@@ -163,6 +168,8 @@ class Search(QueryRequest):
         index = matches.index
         if name is None:
             scores = matches.scores if isinstance(matches.scores, np.ndarray) else None
+            # The highest score comes first, and among equals the oldest. None means that all scores are
+            # equal.
             positions, _ = first_matches(scores, True, ids, index.serials, False, count)
             return positions, [None] * len(positions)
         if name in index.numbers:
@@ -331,6 +338,7 @@ def result_map(total: int, results: Reply) -> dict[bytes, Reply]:
 
 
 def _explained(score: float, explanation: Any) -> Reply:
+    """Pair a score with its explanation, whose lines become simple strings."""
     return [score, as_statuses(explanation)]
 
 

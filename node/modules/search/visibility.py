@@ -2,6 +2,9 @@
 
 An index also lists keys that have expired, that are in a slot for which this node does not answer, or that
 the client may not read. Only ACL rules that permit a part of the index need a test of each key.
+
+`ids` are documents' numbers in the index, and a `Mask` has a boolean for each. `index.expiries` has the times
+at which fields of hashes expire. Under `WHOLE`, it has a lower bound for a hash whose fields all have a TTL.
 """
 
 from __future__ import annotations
@@ -28,7 +31,8 @@ class Visibility:
         self._db = db
         self._index = index
         self._budget = budget
-        # The ACL test of a key, the bitmap of the slots to answer for, and single keys to omit.
+        # The ACL test of a key, the bitmap of the slots to answer for, and the keys of migrating slots for
+        # which another shard has answered. None sets no limit.
         self._permits, slots, left_out = call.key_limits(index.definition.prefixes)
         self._permits_now: Callable[[bytes], bool] | None = None
         """The ACL test of the command that has resumed the query. See `renew`."""
@@ -100,7 +104,7 @@ class Visibility:
 
         Look up the expired keys among the documents, or the reverse if that is less work.
         """
-        expired = self._db.expired_keys(len(ids) // 2)
+        expired = self._db.expired_keys(len(ids) // 2)  # None if there are more
         if expired is None:
             return self._each(self._is_alive, ids)
         self._budget.spend(len(expired))

@@ -95,7 +95,7 @@ def distinct_tags(
 
 
 def stem_terms(words: list[bytes], stems: Mapping[bytes, bytes]) -> list[bytes]:
-    """Return the term of each word's stem. A word that is its own stem has none."""
+    """Return the index term of each word's stem. `stems` has an empty one for a word that is its own stem."""
     return [term for term in [stems[word] for word in words] if term]
 
 
@@ -123,9 +123,10 @@ def count_terms(entries: dict[bytes, int], terms: list[bytes], bits: int, weight
 
 
 def split_parameters(words: tuple[bytes, ...]) -> tuple[tuple[bytes, ...], dict[bytes, bytes]]:
-    """Return a query's options without the arguments of PARAMS, and those as a dict.
+    """Return a query's options without the arguments of the first PARAMS, and those as a dict.
 
-    Take the arguments of the first PARAMS out of a query's options, if they are few and well-formed.
+    The word PARAMS stays. Unless its arguments are few and well-formed, the result is the unchanged options
+    and an empty dict, so that the full parser deals with them.
     """
     for at in range(1, len(words)):
         if words[at - 1] != b"PARAMS":

@@ -17,7 +17,7 @@ _MAX_SHOWN = 256
 
 
 def shown(word: bytes) -> str:
-    """Prepare a client's word for an error text."""
+    """Prepare a client's word for an error text, which must be one line and should be short."""
     return " ".join(word[:_MAX_SHOWN].decode(errors="replace").splitlines())
 
 
@@ -84,7 +84,7 @@ class Words:
         return self._words[self.position].upper() if self.position < len(self._words) else b""
 
     def keyword(self) -> bytes:
-        """Take the next word, in upper case. Only at the end is the result empty."""
+        """Take the next word, in upper case. Only the end gives an empty result: an empty word is a space."""
         position = self.position
         if position == len(self._words):
             return b""

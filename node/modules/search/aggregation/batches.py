@@ -54,7 +54,7 @@ class Batch:
 
     def __init__(self, ranks: Ids, columns: dict[bytes, Column]) -> None:
         self.ranks = ranks
-        """Tie-breakers: at first the serials of the documents, and after SORTBY the positions."""
+        """Tie-breakers: at first the order in which the documents were indexed, and after SORTBY its own."""
         self.columns = columns
         self.count = len(ranks)
         self.work = (len(columns) + 1) * (CALL_UNITS + self.count // ROWS_PER_UNIT)

@@ -2,6 +2,9 @@
 
 A missing field is null. Arithmetic with null gives null, and null is neither less nor greater than anything.
 An expression of numbers alone also gets a form for whole columns, which numpy computes.
+
+`budget.spend(0, size)` charges the work of reading that many bytes, and `hold` and `release` count memory. A
+budget that is used up raises `CommandError`.
 """
 
 from __future__ import annotations
@@ -236,7 +239,8 @@ class _Parser:
         if function.reads is not None:
             self.names[function.reads] = None
             arguments.insert(0, _Term(_field(function.reads)))
-        if name.lower() == b"exists" and (tested := arguments[0].field) is not None:  # this uses no value
+        # This avoids `row.get`, after which FT.ADD's IF would be false for a missing field.
+        if name.lower() == b"exists" and (tested := arguments[0].field) is not None:
             return _Term(lambda row, budget: float(tested in row and row[tested] is not None))
         of_columns = None if function.of_column is None else _mapped(function.of_column, arguments[0])
         return _Term(_called(function.run, [each.evaluate for each in arguments]), of_columns)

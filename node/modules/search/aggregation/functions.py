@@ -86,6 +86,7 @@ def _refuse_number(value: Value, position: int, function: str) -> None:
 
 
 def _parse_time(text: Value, layout: Value) -> Value:
+    """Run `parsetime`: return the Unix time in a text by a `strptime` layout, or null if it does not fit."""
     _refuse_number(text, 0, "parsetime")
     _refuse_number(layout, 1, "parsetime")
     return parse_time(text, layout) if isinstance(text, bytes) and isinstance(layout, bytes) else None

@@ -56,6 +56,7 @@ class Output:
         return Encodable.of_parts([head, *parts] if head else parts)
 
     def take_array(self, count: int) -> Encodable:
+        """Like `take`, as a RESP array. `count` is the number of replies that were added."""
         return self.take(b"*%d\r\n" % count)
 
     def write(self, value: Any) -> Iterator[None]:
@@ -88,7 +89,7 @@ class Output:
 
 
 def spliced(reply: Reply, protocol: int) -> Encodable:
-    """Encode a reply around the long parts that it contains."""
+    """Encode a whole reply at once. Long parts of it that are encoded already are reused without a copy."""
     output = Output(protocol, Budget())
     for _ in output.write(reply):
         pass

@@ -1,4 +1,8 @@
-"""The stages of FT.AGGREGATE that treat each row by itself, and the running of all stages."""
+"""The stages of FT.AGGREGATE that treat each row by itself, and the running of all stages.
+
+A stage takes a `Stream` and returns one (`batches.py`). Its items are batches of columns, None where other
+clients may run, and requests to the shards. `budget.spend` counts work, and returns True when a pause is due.
+"""
 
 from __future__ import annotations
 
@@ -65,6 +69,7 @@ def _of_columns(expression: Expression, batch: Batch, budget: Budget) -> Column 
 
 @np.errstate(all="raise")
 def _strictly(compute: OfColumns, columns: dict[bytes, Column]) -> Any:
+    """Compute with numpy, but raise FloatingPointError where it would warn, as for a division by zero."""
     return compute(columns)
 
 
@@ -161,7 +166,7 @@ Stage: TypeAlias = Apply | Filter | Reveal | Group | Arrange
 
 
 def instances(stages: Sequence[Stage], rng: Random) -> list[Stage]:
-    """Return a plan's stages for one request. It gets its own of those that keep a state."""
+    """Return the stages for one request. Requests share a plan, so those that keep a state are made anew."""
     own = list(stages)
     for position, stage in enumerate(stages):
         if type(stage) is Group:

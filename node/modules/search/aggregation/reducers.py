@@ -1,4 +1,8 @@
-"""The functions of REDUCE. Each takes rows in batches, and keeps only what it needs for each group."""
+"""The functions of REDUCE. Each takes rows in batches, and keeps only what it needs for each group.
+
+A column is a list, or a numpy array with NaN for null. The budget counts work with `spend`, which returns
+True when other clients should get a turn, and memory with `hold`.
+"""
 
 from __future__ import annotations
 
@@ -116,6 +120,7 @@ class Folding(Reducer):
                 self.fold.at(own, groups, more)
 
     def states(self, groups: Ids) -> list[Numbers]:
+        """Return each component of these groups' states, for the result or for another node's `merge`."""
         return [state[groups] for state in self._states]
 
     def results(self, groups: Ids, budget: Budget) -> Results:
@@ -187,7 +192,10 @@ class Deviation(Folding):
 
 
 class _Distinct(dict[Any, Value]):
-    """A group's distinct values, by their hashable forms. Full tables move to `earlier`."""
+    """A group's distinct values, by their hashable forms. `size` is their memory.
+
+    A full table moves to `earlier`, because growing a huge dict would stall the node.
+    """
 
     __slots__ = ("earlier", "size")
 

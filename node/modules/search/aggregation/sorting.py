@@ -1,4 +1,9 @@
-"""SORTBY and LIMIT. They hold only the rows that can still be in the result, and sort a batch at a time."""
+"""SORTBY and LIMIT. They hold only the rows that can still be in the result, and sort a batch at a time.
+
+A `Stream` has batches of columns, and other items that each stage passes on. None lets other clients run
+(`batches.py`). A row's *rank* breaks ties: the order in which its document was indexed, or its place after an
+earlier sort.
+"""
 
 from __future__ import annotations
 
@@ -39,7 +44,7 @@ class Arrange:
     reads_all: bool = False
     """Whether to pull the rows beyond the limit too, so that an earlier stage counts them."""
     keeps_ranks: bool = False
-    """Whether another node sorts the rows again, and so needs their serials."""
+    """Whether another node sorts the rows again, and so needs their original ranks."""
 
     @property
     def wanted(self) -> int | None:

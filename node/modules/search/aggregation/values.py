@@ -34,6 +34,7 @@ class ShownNumber(Shown, float):
 
 
 def shown_as(value: bytes | float, text: bytes) -> Value:
+    """Return a value that stages use as `value`, and that a reply shows as `text`."""
     result = ShownText(value) if isinstance(value, bytes) else ShownNumber(value)
     result.text = text
     return result

@@ -1,4 +1,8 @@
-"""A shard's part of an aggregation that another node has taken."""
+"""Computes one shard's share of an FT.AGGREGATE for the node that the client has asked.
+
+The answer has this shard's rows, and the keys that it has *set aside*: matches that changed before they were
+read, or did not fit a cursor's page. The other node asks for those again (`rows/reading.py`).
+"""
 
 from __future__ import annotations
 
@@ -24,7 +28,8 @@ def answer_in_steps(call: Call, name: bytes, *words: bytes, kind: type[Aggregati
     """Run this shard's part of an aggregation, with pauses.
 
     `ask_shards` builds the reply at once around an empty answer, so that it names the slots that this shard
-    has at the matching. The steps then fill that answer in.
+    has at the matching. The steps then fill that answer in. A shard that answers for no slots skips `part`,
+    and so runs nothing. `kind` is the class of the query, which differs for FT.HYBRID and FT.PROFILE.
     """
     query = kind(call, name, words)
     answers = list[list[Any]]()

@@ -46,7 +46,8 @@ def ask_shards(
     """Run a query on all shards, and return what `merge` makes of their answers.
 
     `part` computes this node's answer. The others get `command`, which lacks the name of the index, within
-    FT._SHARD. If the index is not spread over shards, only `part` runs.
+    FT._SHARD. If the index is not spread over shards, only `part` runs. Within FT._SHARD, this returns the
+    result of `part` to the node that asks, and `merge` does not run.
     """
     if not is_spread(call):
         return merge(Answers([part()]))
@@ -66,13 +67,17 @@ def ask_shards(
     if in_steps is not None:
         former = None if in_steps.former is None else (_UNKNOWN_COMMAND, (*head, *in_steps.former))
         # A query without a TIMEOUT of its own may take long, unless the directive sets a short limit.
+        # `is_patient` extends the wait for shards that are still at work.
         is_patient = not timeout_ms and not 0 < in_steps.timeout_ms <= _SHORT_MS
         query = replace(query, may_be_long=True, is_patient=is_patient, former=former)
     return call.ask_shards(query)
 
 
 def version_words(call: Call, entry: Entry) -> tuple[bytes, ...]:
-    """Name an index for `check_version`. Other shards need not know its aliases."""
+    """Return an index's name, the hash of its definition, its stamp and its number of fields.
+
+    `check_version` reads them on another shard. That need not know the aliases, so this has the real name.
+    """
     definition = entry.definition
     stamp = call.module_data(Versions).stamps.get((INDEX, definition.name), 0)
     return definition.name, definition.fingerprint, b"%d" % stamp, b"%d" % len(definition.fields)

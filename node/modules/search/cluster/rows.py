@@ -1,4 +1,9 @@
-"""How the rows of an aggregation travel from a shard to the node that was asked."""
+"""How the rows of an aggregation travel from a shard to the node that was asked.
+
+A `Batch` has columns and a tie-breaking rank for each row. The column `EVERYTHING` holds the names and values
+of LOAD *. One that begins with `HIDDEN` holds a document's own value for a later LOAD. A `Shown` value is
+computed with as one thing, but appears in a reply as another text.
+"""
 
 from __future__ import annotations
 
@@ -27,7 +32,7 @@ class Answer(NamedTuple):
     first_key: bytes
     """It puts the answers of all shards into the same order each time."""
     set_aside: Any
-    """The keys for another round. See `reading.py`."""
+    """The matches that the shard has not read, whose keys are queried again. See `rows/reading.py`."""
     profile: dict[bytes, Any]
     batches: Any
 

@@ -3,6 +3,11 @@
 A command changes its own node's catalog, and replies once every working primary has the new records.
 Each primary also compares digests with the others, and sends them all of its records if any differs. That
 reaches a shard that was down or has joined since.
+
+A *record* is the definition of one index or alias with its *stamp*, a timestamp by which the later one wins
+(`versions.py`). One without a definition is a tombstone. The mode NOW sends a new change, and LATE those that
+a shard may have missed. A *whole* database lives on one shard, so its own indexes are not spread.
+`is_flushed` says that a record dates from before this node's last flush, and has no documents here.
 """
 
 from __future__ import annotations
@@ -55,7 +60,10 @@ COMPARE_MS_PER_SHARD = 100
 
 
 def _define(change: Callable[..., Reply], call: Call, *arguments: bytes) -> Reply:
-    """Run a command of `defining.py`, and spread what it has changed."""
+    """Run a command of `defining.py` on this node, and send the records that it has changed to all shards.
+
+    A replayed command is not sent, since its primary has done that.
+    """
     if not is_spread(call) or call.is_replaying:
         return change(call, *arguments)
     before = contents(call)
@@ -87,7 +95,11 @@ ft_aliasdel_if_present = partial(_define, defining.ft_aliasdel_if_present)
 def ask_primaries(
     call: Call, command: Sequence[bytes], part: Callable[[], Reply], merge: Callable[[Answers], Reply]
 ) -> Reply:
-    """Merge the answers of those that work, with or without slots."""
+    """Run `command` on each working primary, with or without slots, and merge the answers that arrive.
+
+    This node is asked like the others. Only if it is alone, or the client cannot wait, does `part` run
+    instead.
+    """
     return call.ask_shards(ShardQuery(command, part, merge, WAIT_MS, allows_partial=True, by_slot=False))
 
 

@@ -1,9 +1,12 @@
 """The commands for synonyms, and their way to all shards.
 
-The rule: synonyms belong to an index with a certain stamp, and shards unite what they have for it.
+The rule: synonyms belong to an index with a certain *stamp*, the time of its creation (`versions.py`), and
+shards unite what they have for it.
 Why it is right: no command removes a synonym, so changes on different nodes never conflict. An index that is
 created again has a new stamp, so it gets none of its predecessor's.
 They travel apart from the definitions. A node of an earlier release refuses them, and still gets those.
+
+The pairs of a group and a word are hashed into buckets, and a *fingerprint* has a digest of each bucket.
 """
 
 from __future__ import annotations
@@ -98,6 +101,7 @@ def _stamp(call: Call, name: bytes) -> int:
 
 
 def _send(call: Call, records: list[bytes]) -> Reply:
+    """Send FT._SYNMERGE with these records to all primaries. This node has them already."""
     return ask_primaries(call, (b"FT._SYNMERGE", *records), lambda: OK, lambda answers: OK)
 
 

@@ -190,7 +190,11 @@ def next_stamp(call: Call, kind: bytes, name: bytes) -> int:
 
 
 def adopt(call: Call, records: Iterable[Record], mode: bytes) -> None:
-    """Apply the records that are newer than this node's. Indexes come first, because aliases need them."""
+    """Apply the records that are newer than this node's. Indexes come first, because aliases need them.
+
+    `mode` is NOW or LATE. An index that arrives LATE or in a replay may be complete on other shards already,
+    so it is noted in `Versions.late`, and refuses their queries until it is built.
+    """
     newer = [record for record in records if record.order > record_of(call, record.kind, record.name).order]
     newer.sort(key=lambda record: (record.kind == ALIAS, record.order))
     definitions = [
@@ -232,7 +236,10 @@ def _define(call: Call, definition: Definition) -> bool:
 
 
 def keep_stamps(call: Call, records: Sequence[Record], mode: bytes) -> None:
-    """Note the stamps of changes that the catalog has, and propagate the changes."""
+    """Store the stamps of records that the catalog has applied, and propagate them as FT._SYNC in this mode.
+
+    Beyond `MAX_DROPPED`, the oldest stamps of dropped names are forgotten.
+    """
     versions = call.module_data(Versions)
     versions.stamps |= {(record.kind, record.name): record.stamp for record in records}
     versions.digest = None

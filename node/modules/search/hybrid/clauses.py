@@ -1,4 +1,9 @@
-"""Parses FT.HYBRID: the clauses SEARCH, VSIM and COMBINE, and then the stages of an aggregation."""
+"""Parses FT.HYBRID: the clauses SEARCH, VSIM and COMBINE, and then the stages of an aggregation.
+
+The settings go into a `Fusion` (`fusion.py`), whose *window* is how many of the best matches of each search
+are combined. From the base class come `loads`, the path for each loaded name, and `_unresolved`, the names
+that stages read but do not compute. `Arrange` is the stage for SORTBY and LIMIT.
+"""
 
 from __future__ import annotations
 

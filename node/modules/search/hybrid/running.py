@@ -1,4 +1,8 @@
-"""Runs FT.HYBRID. Each shard sends the rows of its own two windows, which contain its part of the whole's."""
+"""Runs FT.HYBRID, which fuses the best matches of a text query and of a vector search.
+
+A *window* is the best few matches of one search. Each shard sends the rows of its own two windows. They
+include all that it has in the cluster's windows, which the node that was asked selects (`fusion.py`).
+"""
 
 from __future__ import annotations
 
@@ -86,10 +90,12 @@ class Hybrid(Aggregation):
 
     @property
     def _is_ranked(self) -> bool:
+        """Always true: a row may miss the cluster's windows, so no stage can run on the shards."""
         return True
 
     @property
     def _needs_order(self) -> bool:
+        """Never true: the fusion orders the rows, so they need not be read from the oldest on."""
         return False
 
     @property
@@ -123,7 +129,10 @@ class Hybrid(Aggregation):
 
 
 def _for_hybrid(node: Node, clause: str) -> Node:
-    """Return a tree in which tags have no score, as in Redis. Other queries may share the given one."""
+    """Return a copy of a query's tree in which tags have no score, as in Redis. The original may be cached.
+
+    Raises an error, which names the `clause`, if the tree has a vector search.
+    """
     if isinstance(node, Similar):
         raise CommandError(f"Vector expressions are not allowed in FT.HYBRID {clause}")
     if isinstance(node, Tags):

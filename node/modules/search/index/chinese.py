@@ -50,7 +50,10 @@ def segmented(text: bytes) -> bytes:
 
 
 def marks_in(text: bytes, find: Callable[[bytes], list[marking_loops.Mark]]) -> list[marking_loops.Mark]:
-    """Find marks in the segmented text, and return them with their places in the original."""
+    """Find marks in the segmented text, and return them with their places in the original.
+
+    A mark is a word to highlight: its start and end in bytes, its position among the words, and its term.
+    """
     parts = list(pieces(text))
     ends = list(accumulate(len(part) + 1 for part in parts))
     marks = []

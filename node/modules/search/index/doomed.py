@@ -1,4 +1,8 @@
-"""The documents that FT.DROPINDEX DD has yet to delete."""
+"""The documents that FT.DROPINDEX DD has yet to delete.
+
+A `KeyIndex` is told of each write to the keys with its prefixes and types. A database finds it by the factory
+that has created it, which here is a `Drop`. `schema/dropping.py` does the deleting.
+"""
 
 from __future__ import annotations
 

@@ -46,6 +46,7 @@ class SortedPairs(index_loops.PairChunks):
         return Span(first, bisect_left(chunks[first], low), last, bisect_right(chunks[last], high))
 
     def count(self, span: Span) -> int:
+        """Return the number of pairs in a span, without reading them."""
         return sum(map(len, self.id_chunks[span.first_chunk : span.last_chunk])) - span.start + span.stop
 
     def ids(self, span: Span) -> Ids:

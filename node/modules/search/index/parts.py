@@ -132,6 +132,7 @@ class SortValues:
         self._codes = grown(self._codes, capacity)
 
     def containers(self) -> list[object]:
+        """Return the containers that may be too large to free at once when the index is dropped."""
         return [self._texts, self._code_of]
 
     def of(self, ids: Ids) -> list[Any]:

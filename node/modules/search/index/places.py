@@ -108,6 +108,7 @@ class PlaceIndex:
         return True
 
     def containers(self) -> list[object]:
+        """Return the containers that may be too large to free at once when the index is dropped."""
         return [self._points]
 
     def grow(self, capacity: int) -> None:
@@ -133,6 +134,7 @@ class PlaceIndex:
                     yield self.pairs.span(band * _BAND_WIDTH + west, band * _BAND_WIDTH + east)
 
     def ids_in(self, spans: list[Span]) -> Ids:
+        """Return the distinct documents in the runs of `spans_around`. Some may lie outside the circle."""
         return distinct(np.concatenate([NO_IDS, *map(self.pairs.ids, spans)]))
 
     def are_within(self, ids: Ids, center: Point, meters: float) -> Mask:

@@ -3,6 +3,9 @@
 Most terms are rare and a few are everywhere, so a list has three forms: one integer, an array, and `Chunks`
 of arrays. A change moves at most one chunk, and a removal frees its memory at once. Lookups return copies,
 because an array cannot change its size while numpy looks at it.
+
+An entry is the document's id shifted left by `shift`. The low bits belong to the owner: a TEXT index keeps
+fields and a frequency there, and a TAG index has none. The base class holds the lists, in `lists`.
 """
 
 from __future__ import annotations

@@ -1,4 +1,9 @@
-"""`SearchIndex` follows the keys that a definition covers, and feeds one part for each field."""
+"""`SearchIndex` follows the keys that a definition covers, and feeds one part for each field.
+
+A *part* (`parts.py`) is a structure such as the postings of a TAG field. Parts know a document by its *id*, a
+small number that is reused. Its *serial* rises each time that its indexed content changes. The `backlog` has
+the HNSW graphs to which a timer still has vectors to add.
+"""
 
 from __future__ import annotations
 
@@ -275,6 +280,7 @@ class SearchIndex(KeyIndex):
         return [self.ids, *self._parts, *in_pieces(large)]
 
     def all_ids(self) -> Ids:
+        """Return the ids in use, in rising order. A free one has the serial 0."""
         return self.serials.nonzero()[0]
 
     def _new_id(self, key: bytes) -> int:

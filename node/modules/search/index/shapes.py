@@ -122,6 +122,7 @@ class ShapeIndex:
         self.memory -= _ENTRY_BYTES + self._sizes.item(id_)
 
     def containers(self) -> list[object]:
+        """Return the containers that may be too large to free at once when the index is dropped."""
         return [self._geometries]
 
     def grow(self, capacity: int) -> None:

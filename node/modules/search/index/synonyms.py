@@ -60,6 +60,7 @@ class Synonyms:
         return {n: bucket for n, bucket in self._buckets.items() if other[n] != self._digests[n]}
 
     def commands(self, index: bytes) -> Iterator[tuple[bytes, ...]]:
+        """Yield an FT.SYNUPDATE for each group, which together recreate the synonyms of this index."""
         return (update_command(index, group, list(words)) for group, words in self.words_of.items())
 
 

@@ -13,7 +13,7 @@ Tags = bytes | tuple[bytes, ...]
 
 
 class TagIndex:
-    """Finds documents by their tags. It implements `Part`."""
+    """Finds documents by their tags. As a `Part`, it first `read`s a document, and then `put`s the result."""
 
     def __init__(self, field: Field) -> None:
         self.field = field
@@ -45,6 +45,7 @@ class TagIndex:
         return True
 
     def containers(self) -> list[object]:
+        """Return the containers that may be too large to free at once when the index is dropped."""
         return [self.postings.lists, self.postings.terms, self._tags]
 
     def grow(self, capacity: int) -> None:

@@ -3,6 +3,9 @@
 An entry of a term has the document's id, a bit for each field that has the term, and its weighted frequency.
 Entries have no positions. Instead, the index keeps the words of each field in order, as one string. That
 string tells which entries to remove when the document changes, and a phrase is simply a part of it.
+
+A *term* is a word, or a stem or a phonetic code (a *sound*) behind a marker byte (`tokens.py`). `stems_of`
+maps each word to its stem's term, which is empty if the word is its own stem.
 """
 
 from __future__ import annotations
@@ -107,6 +110,7 @@ class TextIndex:
         self.fields[field.name] = TextField(field, len(self.fields))
 
     def redefine(self, definition: Definition) -> None:
+        """Adopt an extended definition. FT.ADD may have given it a field for each document's language."""
         self._definition = definition
         self.has_one_language = definition.language_field is None
 
@@ -185,6 +189,7 @@ class TextIndex:
         return entries, length, top_frequency, size
 
     def containers(self) -> list[object]:
+        """Return the containers that may be too large to free at once when the index is dropped."""
         return [self.postings.lists, self.postings.terms, *(field.words for field in self.fields.values())]
 
     def grow(self, capacity: int) -> None:

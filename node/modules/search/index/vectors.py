@@ -2,6 +2,9 @@
 
 Every vector is in a `Matrix`, which gives exact answers. An HNSW field also has a graph, which only proposes
 candidates. A query takes whichever way costs less, so a small index or a narrow filter is always exact.
+
+A vector has a *row* in the matrix, which the graph uses too, and a *label*: its document's id, with the
+vector's number in that document above `ID_BITS`. `check` raises an error once the query's time is up.
 """
 
 from __future__ import annotations

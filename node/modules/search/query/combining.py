@@ -4,6 +4,9 @@ How it arises: each common word has an entry for most documents, and a query can
 The rule: the operands are read one at a time, and each is planned again after a write. An attempt takes the
 result for the documents that have not changed since the first operand, and tests the others itself.
 So the matches are exact. A score can rest on the statistics of any moment during the query.
+
+`Notes.results` has a score for each document id, or `_NO_MATCH`. It outlasts a pause, and `Notes.unchanged`
+tells for which documents it still holds. A `Step` can `find` all its matches, or `test` given ids.
 """
 
 from __future__ import annotations

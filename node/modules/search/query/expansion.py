@@ -1,4 +1,7 @@
-"""What a word of a query finds besides itself: its synonyms, its sound and its stem."""
+"""What a word of a query finds besides itself: its synonyms, its sound and its stem.
+
+In the index, a stem or a sound (a phonetic code) is a term that begins with `STEM_MARK` or `SOUND_MARK`.
+"""
 
 from __future__ import annotations
 
@@ -42,6 +45,7 @@ class Expander:
         self._index = index
         self._options = options
         self._kind = None if options.is_verbatim else options.expander
+        """The name after EXPANDER: DEFAULT allows all expansions, and None or an unknown name allows none."""
 
     def fields(self, names: Fields) -> Sequence[TextField]:
         """Return the TEXT fields with these names, or all for None, as far as INFIELDS allows them."""

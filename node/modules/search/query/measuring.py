@@ -1,4 +1,7 @@
-"""A planner for FT.PROFILE, whose steps count their matches and their time."""
+"""A planner for FT.PROFILE, whose steps count their matches and their time.
+
+A `Step` (`steps.py`) runs one node of the query: it can `find` all matches, or `test` given documents.
+"""
 
 from __future__ import annotations
 

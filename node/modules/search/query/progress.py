@@ -6,6 +6,9 @@ its results. Then the query starts again, and finds them here.
 Why it is right: the reply comes from one attempt without a pause. That trusts no note about a document that
 has changed since, and it looks at each term that is new.
 Why it ends: attempts are limited, and the last one does not give up.
+
+`index.writes` counts the changes to documents, and `index.serials` has that count at each document's last
+change, or 0 for a free id. `check` raises an error once the query's timeout has passed.
 """
 
 from __future__ import annotations

@@ -2,6 +2,9 @@
 
 The index has the words of each document as one string. These strings are joined for many documents, and
 searched with numpy. A *spot* is the number of a document and a position in it, as one integer.
+
+In such a string, `BETWEEN_WORDS` stands before and after each word, and the word `BETWEEN_VALUES` separates
+the elements of a JSON array. A term with `STEM_MARK` or `SOUND_MARK` stands for a stem or a phonetic code.
 """
 
 from __future__ import annotations

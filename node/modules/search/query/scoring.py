@@ -1,4 +1,9 @@
-"""The scorers. Each computes the scores of many documents at once."""
+"""The scorers. Each computes the scores of many documents at once.
+
+A *rarity* is an inverse document frequency (IDF). `tally` is a compiled shortcut for a few documents. It
+reads the terms' posting lists directly: an entry has the document's id above `shift`, and counts only if it
+has one of the `field_bits`, unless that is 0.
+"""
 
 from __future__ import annotations
 
@@ -96,6 +101,8 @@ class Bm25(Scorer):
 
 
 class Bm25Tanh(Bm25):
+    """BM25STD.TANH: maps the score of BM25STD to the range from 0 to 1."""
+
     def final(self, ids: Ids, scores: Scores) -> Scores:
         return np.tanh(super().final(ids, scores) / 4)
 

@@ -28,7 +28,10 @@ class Layout:
         with_payloads: bool,
         expands_json: bool,
     ) -> None:
-        """Resolve the paths and names of RETURN, which are in `returned`. None stands for whole documents."""
+        """Resolve the paths and names of RETURN, which are in `returned`. None stands for whole documents.
+
+        `distances` are the names under which the query's vector searches give their distances.
+        """
         self._definition = ref(definition)
         self._all_distances = distances
         self.is_json = definition.is_json
@@ -60,4 +63,5 @@ class Layout:
         self.needs_documents = self.is_whole or bool(self.fields) or with_payloads
 
     def is_for(self, definition: Definition, distances: list[bytes]) -> bool:
+        """Whether this cached layout was made for this very definition, and these names of distances."""
         return self._definition() is definition and self._all_distances == distances

@@ -1,4 +1,9 @@
-"""Makes the columns of an aggregation: from the index if it has the values, or else from the documents."""
+"""Makes the columns of an aggregation: from the index if it has the values, or else from the documents.
+
+The index has the keys, the numbers of NUMERIC fields, and in `sort_values` the strings of SORTABLE fields.
+`feeds_groups` says that the rows go to a GROUPBY, which is quicker with dictionary-encoded (`Coded`) strings.
+The budget counts work with `spend` and memory with `hold`.
+"""
 
 from __future__ import annotations
 
@@ -46,8 +51,10 @@ class Loader:
         self._index = index
         self._budget = query.budget
         self._is_filled = query.db.index_progress(query.entry) == 1
+        """Whether the index has finished its scan of the existing keys."""
         self._is_json = index.definition.is_json
         self._as_array = self._is_json and (query.dialect >= 3 or options.expands_json)
+        """Whether a reply shows all values of a JSON path, as an array."""
         self._sources = options.loads
         """By the name of a column: the field or path that it comes from."""
         self._feeds_groups = feeds_groups

@@ -1,4 +1,7 @@
-"""Finds the words and tags of a query that each document has, for the function `matched_terms`."""
+"""Finds the words and tags of a query that each document has, for the function `matched_terms`.
+
+`postings` has an entry for each document with a term: its id above `shift`, and a bit for each field below.
+"""
 
 from __future__ import annotations
 

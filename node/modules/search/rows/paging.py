@@ -1,4 +1,8 @@
-"""Pulls the rows of an aggregation in steps, and replies with all of them or with a cursor's next page."""
+"""Pulls the rows of an aggregation in steps, and replies with all of them or with a cursor's next page.
+
+The query's stream has batches of rows, None where other clients may run, and an `Ask` when it needs the
+answers of the shards (`aggregating.py`). `Aggregation.pull` runs it up to the next item that is not None.
+"""
 
 from __future__ import annotations
 
@@ -33,6 +37,7 @@ class Page:
 
     @classmethod
     def of(cls, query: Aggregation) -> Page:
+        """Return an empty page. Its numbers will be sent as text, except with FORMAT EXPAND."""
         return cls(
             Output(query.call.protocol, query.budget, None if query.options.expands_json else as_reply)
         )
@@ -122,6 +127,7 @@ class Pager:
 
 
 def check_room_for_cursors(call: Call, index: bytes, count: int) -> None:
+    """Raise an error unless an index may have `count` more cursors, and the node has memory left for them."""
     call.module_data(Catalog).cursors.check_room(index, count, call.shared_data(Catalog).cursors.memory)
 
 
@@ -196,5 +202,6 @@ def _page_size(options: Sequence[bytes]) -> int:
 
 
 def drop_idle_cursors(call: Call, execute: Execute) -> None:
+    """The timer that ends the cursors of all databases whose idle time has passed."""
     for catalog in each_catalog(call):
         catalog.cursors.drop_idle(call.now_ms)

@@ -1,4 +1,7 @@
-"""Picks the first few of many matches, without sorting them all. Among equals, the older document wins."""
+"""Picks the first few of many matches, without sorting them all. Among equals, the older document wins.
+
+`serials` break ties. A document's serial is lower the earlier it was indexed, and the lower one comes first.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,9 @@
-"""Encodes the rows of an aggregation for its client."""
+"""Encodes the rows of an aggregation for its client.
+
+The column `EVERYTHING` has the names and values of LOAD *. A `Shown` value carries the JSON text of all
+values of its path. `options.places` orders the fields, and `options.computed` names those that stages have
+made.
+"""
 
 from __future__ import annotations
 

@@ -1,6 +1,8 @@
 """The definitions and aliases. They are saved, replicated and, unlike the indexes, data.
 
-A whole database has a catalog of its own. All other databases share that of database 0.
+A *whole* database is one that a cluster keeps on one shard, the owner of its `home_slot`. It has a catalog of
+its own (`has_own_data`), also after it is loaded into a standalone server. All others share that of database
+0. An index is built by a background scan of the keys, and `index_progress` is 1 once that has ended.
 """
 
 from __future__ import annotations
@@ -93,12 +95,15 @@ class Catalog(ModuleData):
         return bool(names)
 
     def delays_move(self) -> bool:
+        """Whether the database must not migrate yet. An unfinished FT.DROPINDEX DD would not move with it."""
         return bool(self.drops)
 
     def held_bytes(self) -> int:
+        """Return the memory of the aggregations, cursors and synonyms, which `used_memory` includes."""
         return self.cursors.memory.size + sum([entry.synonyms.memory for entry in self.entries.values()])
 
     def indexes(self) -> Iterable[Entry | Drop]:
+        """Return a factory for each key index that a database must maintain, including those of drops."""
         return [*self.entries.values(), *self.drops]
 
     def is_empty(self) -> bool:
@@ -178,7 +183,7 @@ def is_spread(call: Call) -> bool:
 def propagate_if_own(call: Call, *command: bytes) -> None:
     """Propagate a command explicitly if the database has its own definitions.
 
-    Otherwise it is propagated as it was typed, or in a cluster as records.
+    Otherwise it is propagated as it was typed, or in a cluster as FT._SYNC (`cluster/versions.py`).
     """
     if call.has_own_data:
         call.propagate_data(*command)
@@ -193,7 +198,8 @@ def check_shared(call: Call) -> None:
 def lacks_known_documents(call: Call, entry: Entry) -> bool:
     """Whether a database's own index is being built, although clients may have seen it complete.
 
-    That follows a failover or a move soon after FT.CREATE. For spread ones, see `check_caught_up`.
+    That follows a failover or a move soon after FT.CREATE. With `is_first_build`, a client of this node has
+    started the scan, and expects partial results. For a spread index, see `check_caught_up`.
     """
     db = call.db
     return call.has_own_data and db.index_progress(entry) < 1 and not db.index_of(entry).is_first_build

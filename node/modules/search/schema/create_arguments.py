@@ -78,7 +78,8 @@ def _idle_seconds(text: bytes) -> int | None:
 def has_newer_words(arguments: Sequence[bytes]) -> bool:
     """Return whether an earlier release may refuse these arguments.
 
-    It does accept those that the resulting definition gives, so they are propagated instead.
+    These are the `_NEWER_WORDS`, and a count that is written as a float. It does accept the arguments that
+    the resulting definition gives, so those are propagated instead.
     """
     return any(word.upper() in _NEWER_WORDS or word.endswith(b".0") for word in arguments)
 

@@ -1,6 +1,10 @@
 """The commands that change the catalog of index definitions and aliases.
 
-With `has_own_data`, the database has a catalog to itself. Otherwise it uses that of database 0.
+With `has_own_data`, the database has a catalog to itself. Otherwise it uses that of database 0. A *whole*
+database, which a cluster keeps on the shard of its `home_slot`, always has one. Changes to such a catalog
+need `propagate_data`, which tells replicas whose they are. These handlers change one node, and
+`cluster/spreading.py` wraps them. `is_first_build` lets queries use an index while it scans the keys: a
+client of this node has started that scan, and expects partial results.
 """
 
 from __future__ import annotations
@@ -43,7 +47,10 @@ def ft_create(call: Call, *arguments: bytes) -> Reply:
 
 
 def ft_restore(call: Call, *arguments: bytes) -> Reply:
-    """Like FT.CREATE, but takes all that a snapshot may have. An index that it replaces keeps its aliases."""
+    """Run FT._RESTORE: create an index, or replace one and keep its aliases.
+
+    Unlike FT.CREATE, it takes all that a snapshot may have, such as a field whose library is not installed.
+    """
     definition = parse_definition(arguments)
     catalog = call.module_data(Catalog)
     check_may_delete(call, definition)

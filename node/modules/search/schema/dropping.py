@@ -7,6 +7,9 @@ After a failover: replicas and the AOF get the start and the end. So they have t
 They know no client's rules, so a drop that is limited to some keys stays on its node.
 A list that nobody works on expires: the end never comes from a primary that has lost its own list, and a
 failover weeks later must not delete what users have seen survive.
+
+Each `Drop` has a list of keys in each database, `db.index_of(drop).keys`. A key leaves it when it is written
+again (`index/doomed.py`). `drop.permits` is the client's ACL test, or None if it may delete all keys.
 """
 
 from __future__ import annotations

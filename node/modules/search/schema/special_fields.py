@@ -1,7 +1,7 @@
 """The fields in which FT.ADD stores a document's score, language and payload.
 
-As in Redis, an index that names no such field gets one when it is first needed. A spread one does not:
-two shards could extend the definition at once, and only one change would win.
+As in Redis, an index that names no such field gets one when it is first needed. One that is *spread* over the
+shards of a cluster does not: two shards could extend the definition at once, and only one change would win.
 """
 
 from __future__ import annotations
@@ -49,7 +49,10 @@ def _add_field(call: Call, entry: Entry, role: bytes) -> None:
 
 
 def follow(call: Call, words: Words) -> Reply:
-    """Apply an `ADD_FIELD` of the stream."""
+    """Give an index the field that the primary has added. `words` are the index and the role.
+
+    It arrives as the option `ADD_FIELD` of `CARRIER`, a command that older replicas ignore.
+    """
     if entry := call.module_data(Catalog).entries.get(words.take("the index")):
         _add_field(call, entry, words.choice("the field", list(_ATTRIBUTES)))
     return OK

@@ -1,6 +1,9 @@
 """A definition as Redis Stack saves it in a snapshot: version 23 of the type `ft_index0`.
 
 The versions of Redis 8 are only loaded. 24 adds INDEXALL, and 25 has other items for vectors.
+
+An *item* is one integer, float or string in the RDB file. The loaders are generators, so that they can wait
+for more of the file. Redis ends most strings with a zero byte.
 """
 
 from __future__ import annotations
@@ -240,6 +243,7 @@ def _load_vector(items: Source) -> Loading[VectorOptions]:
 
     A graph of SVS-VAMANA becomes one of HNSW.
     """
+    # The first number is the size of a blob. A tiered index wraps the real algorithm.
     _, algorithm = yield from _load_numbers(items, 2)
     if algorithm == _TIERED:
         algorithm, _ = yield from _load_numbers(items, 2)

@@ -78,6 +78,7 @@ def ft_unused(call: Call) -> list[list[bytes]]:
 
 
 def _stamp(call: Call, name: bytes) -> int:
+    """Return the time of an index's creation, or 0 unless it is spread over the shards of a cluster."""
     return call.module_data(Versions).stamps.get((INDEX, name), 0) if is_spread(call) else 0
 
 
@@ -113,6 +114,8 @@ def ft_expire(call: Call, *arguments: bytes) -> Reply:
             continue
         dropping.begin(call, entry, call.now_ms, of_all=True)
         if is_spread(call):
+            # A record without a definition drops the index. This is the least stamp that wins, so that an
+            # index which has been created again stays.
             adopt(call, [Record(INDEX, name, stamp + 1)], NOW)
         else:
             drop_index(call, entry.definition)

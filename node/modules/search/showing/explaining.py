@@ -1,4 +1,8 @@
-"""EXPLAINSCORE. The words are Redis's, and each number comes from the plan that has ranked the matches."""
+"""EXPLAINSCORE. The words are Redis's, and each number comes from the plan that has ranked the matches.
+
+The planner makes a `Step` for any node of the query, whose `test` gives the matches and scores among some
+documents. `steps.Terms` is the step for words or tags. A scorer's `rarity` is a term's IDF.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""FT.SPELLCHECK. Each shard counts its documents with similar words. The merge adds the dictionaries."""
+"""FT.SPELLCHECK. Each shard counts its documents with similar words. The merge adds the dictionaries.
+
+`postings` has the indexed terms. It includes stems and phonetic codes, which `is_word` rejects. A dictionary
+has its case-folded `terms` in order, and in `spellings` the words that were added for each.
+"""
 
 from __future__ import annotations
 

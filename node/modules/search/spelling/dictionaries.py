@@ -94,6 +94,7 @@ class Dictionaries(ModuleData):
         return not self.by_name
 
     def commands(self) -> Iterator[tuple[bytes, ...]]:
+        """Yield the FT.DICTADDs that recreate the dictionaries. Adding `ITSELF` creates an empty one."""
         for name, dictionary in self.by_name.items():
             words = dictionary.words() or [ITSELF]
             for start in range(0, len(words), WORDS_PER_COMMAND):

@@ -2,6 +2,10 @@
 
 They have commands and digests of their own. So an earlier release refuses these alone, and still agrees
 with the others on the indexes.
+
+A *record* is a dictionary's name and a word, with a *stamp*: a timestamp whose lowest bit is `DELETED`. The
+greater stamp wins. Records are hashed into buckets, whose digests the shards compare (`stamps.py`). The mode
+NOW sends a new change, and LATE those that a shard may have missed.
 """
 
 from __future__ import annotations
@@ -49,6 +53,7 @@ def spread(call: Call, name: bytes, words: Iterable[bytes], deletes: bool, reply
 def _send(
     call: Call, words: Sequence[bytes], merge: Callable[[Answers], Reply] = lambda answers: OK
 ) -> Reply:
+    """Send FT._DICTSYNC with these arguments to all primaries, and reply with the result of `merge`."""
     return ask_primaries(call, (SYNC, *words), lambda: None, merge)
 
 

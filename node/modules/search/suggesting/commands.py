@@ -1,4 +1,9 @@
-"""FT.SUGADD, FT.SUGGET, FT.SUGDEL and FT.SUGLEN."""
+"""FT.SUGADD, FT.SUGGET, FT.SUGDEL and FT.SUGLEN.
+
+A suggestion's *rank* is its score, lowered by the number of letters that are left to type. The table is
+sorted by keys, which are the case-folded text and a zero byte, and then any other spelling
+(`suggestion_loops.py`).
+"""
 
 from __future__ import annotations
 
@@ -138,6 +143,8 @@ def _best(
     start = loops.folded(prefix)
     after_exact = start + b"\0\0"
     beyond = start + loops.BEYOND
+    # The arguments are a range of keys, a factor for the scores, and a score that replaces them unless it is
+    # 0.
     best.search(start, after_exact, 1.0, _EXACT_SCORE)
     best.search(after_exact, beyond, 1.0, 0.0)
     # The last prefix whose range was searched. They are sorted, so those that extend it follow it.

@@ -35,9 +35,11 @@ class Suggestions(ModuleValue):
         return _TABLE_BYTES + _CHUNK_BYTES * len(table.chunks) + entries
 
     def effort(self) -> int:
+        """Estimate the work of `save`, in short items. A large value is saved in steps."""
         return super().effort() + 2 * self.table.count
 
     def pieces(self) -> list[object]:
+        """Return the chunks, so that a large value is freed one chunk at a time."""
         return list(self.table.chunks)
 
     def check(self) -> None:
