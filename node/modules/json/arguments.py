@@ -1,4 +1,10 @@
-"""What the commands share: their keys, their arguments and the errors about them."""
+"""What the commands share: their keys, their arguments and the errors about them.
+
+A *route* is the tuple of names and indexes that leads from the root to a value, and a *match* is a route with
+its value. A value's *kind* is the first byte of its text. A *legacy* path, such as `.a.b`, has the syntax
+from before JSONPath. *Canonical* text is valid JSON without spaces, in the one spelling that is stored
+(`text.py`).
+"""
 
 from __future__ import annotations
 
@@ -128,6 +134,7 @@ def check_growth(
         if size > SMALL_BYTES and not call.has_room_for(size, len(document.node)):
             raise CommandError(NO_ROOM)
         budget = PathBudget(len(document.node), factor=2, error=TOO_MANY_COPIES)
+        # The allowance grows with the whole document. `spend` raises if the copies exceed it.
         budget.reach(document.node, (), document.node)
         budget.spend(copies * work, COPYING * size)
 

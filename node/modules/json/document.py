@@ -1,4 +1,9 @@
-"""The value of a JSON key, and the forms in which it is saved and moved."""
+"""The value of a JSON key, and the forms in which it is saved and moved.
+
+A *node* is a value's JSON text. A long object or array is a *branch* instead, which holds further nodes, and
+`packed` converts between the two by size (`nodes.py`). A *route* is the names and indexes that lead to a
+value.
+"""
 
 from __future__ import annotations
 
@@ -64,6 +69,7 @@ class Document(ModuleValue):
         return _DOCUMENT_BYTES + self.node.__sizeof__()
 
     def check(self) -> None:
+        """Assert that the branches' totals are right and the text is canonical, for DEBUG CHECK-DATASET."""
         nodes.check(self.node)
         text = bytes(self.node)
         assert len(text) == len(self.node) and canonical(text, MAX_STORED_DEPTH) == text, "invalid text"
@@ -93,6 +99,7 @@ class Document(ModuleValue):
         return cls(packed(canonical(text, MAX_STORED_DEPTH)))
 
     def commands(self, key: bytes) -> Iterator[Command]:
+        """Yield the commands that rebuild the document, for an AOF or a migration."""
         yield b"JSON.SET", key, b"$", _beginning(self.node)
         yield from _filling(key, b"$", self.node)
 

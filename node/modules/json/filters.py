@@ -3,6 +3,9 @@
 A *term* is an operand, and a *test* returns a boolean for each candidate. Values are nodes (see `nodes.py`),
 so the first byte of a text tells its type. `search.spend(steps, bytes)` charges work to the command's budget,
 and raises once that is used up.
+
+A *candidate* is a value that the filter tests, for which `@` stands. A `Batch` has values, and perhaps their
+routes (`paths.py`). Stored text is canonical, so equal strings have equal bytes.
 """
 
 from __future__ import annotations

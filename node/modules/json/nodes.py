@@ -8,6 +8,8 @@ The rule: a *node* is the text of a value, unless it is an object or array of `P
 immutable, which makes a copy or a snapshot of a branch cheap.
 
 A branch acts like its text where that is useful: `len`, `bytes` and `__sizeof__` work on any node.
+In `text_loops`, `next_value` is the position after a value and its delimiter, and `skip` that after several.
+`part` skips some values and follows a route, and `with_part` replaces what it finds. Both give None for none.
 """
 
 from __future__ import annotations
@@ -522,7 +524,7 @@ def without_member(name: bytes, node: Node) -> Node:
 
 
 def overwritten(root: Node, route: Route, text: bytes) -> Node | None:
-    """Replace an existing value within one piece, as a shortcut for `updated`. Return the root, or None."""
+    """Try to replace a value within one piece, for speed. Return the root, or None if nothing was done."""
     if isinstance(root, bytes):
         whole = text_loops.with_part(root, 0, route, 0, text) if route else text
         return whole if whole is None or len(whole) < PIECE_BYTES else packed(whole)

@@ -5,6 +5,9 @@ work without end.
 The rule: beyond `FREE_WORK`, only the parts of a document that the paths search pay for work, and each pays
 once. Values pay for steps, and bytes pay only for reading bytes. So a long string buys no steps.
 Why it is cheap: these parts are measured only once the free work is spent.
+
+A *step* is all work other than reading bytes. A *node* is JSON text, or a branch that holds the parts of a
+long object or array (`nodes.py`). A *route* is the names and indexes that lead to a node from its root.
 """
 
 from __future__ import annotations
@@ -129,4 +132,5 @@ class NoBudget(ReplayBudget):
 
 
 def budget_for(size: int, is_replay: bool = False, *, factor: int = 1, extra: int = 0) -> PathBudget:
+    """Return a budget as `PathBudget` describes. That of a replayed write has no limits."""
     return (ReplayBudget if is_replay else PathBudget)(size, factor, extra)

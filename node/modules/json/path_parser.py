@@ -1,6 +1,8 @@
 """Parses paths. A legacy path, such as `a.b` or `.a[0]`, is first rewritten to begin with `$`.
 
 An error names the farthest position at which something was expected, and all that was expected there.
+
+The result has a *selector* for each segment (`paths.py`). A name in a selector is JSON text, with its quotes.
 """
 
 from __future__ import annotations

@@ -3,6 +3,10 @@
 `written` is a path as the client wrote it. A JSONPath, which begins with `$`, gets a result for each match. A
 legacy path gets only that of its first match. `path.route` has the names and indexes of a path that needs no
 search, and is otherwise None. A node is a value as `nodes.py` stores it.
+
+A node's *kind* is the first byte of its text. A budget bounds the work of a path that searches, and raises
+once that is spent (`path_budget.py`). A *simple* path within a short text needs none, and `select_simple`
+returns None for any other.
 """
 
 from __future__ import annotations
@@ -289,6 +293,7 @@ def type_name(node: Node) -> bytes:
 
 
 def json_type(call: Call, key: bytes, written: bytes = b".", *ignored: bytes) -> Reply:
+    """JSON.TYPE: return the type of each match. RESP3 gets the same reply inside one more array."""
     path = path_of(written)
     document = read(call, key)
     reply: Reply

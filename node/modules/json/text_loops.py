@@ -2,6 +2,9 @@
 """Finds the boundaries of values in JSON text, without decoding them.
 
 Except for `survey`, the text is canonical: valid, and without spaces. See `text.py`.
+
+A *route* is the quoted names and indexes that lead to a value. When this is compiled, `data = text` takes a C
+pointer, which is read without bounds checks.
 """
 
 from array import array

@@ -3,6 +3,10 @@
 `written` is a path as the client wrote it. A *route* is the names and indexes that lead to a value.
 `path.route` is empty for the root, and None for a path that needs a search. A node is a value as `nodes.py`
 stores it: its text, or a branch if it is an object or array of `PIECE_BYTES` or more.
+
+A *piece* is a text shorter than `PIECE_BYTES`. A value's *kind* is the first byte of its text. *Canonical*
+text is the one spelling that is stored. A budget bounds the work of paths that search, and raises once that
+is spent.
 """
 
 from __future__ import annotations
@@ -282,6 +286,7 @@ def json_mset(call: Call, *arguments: bytes) -> Reply:
 
 
 def _pay_for_copies(budget: PathBudget, count: int, value: bytes) -> None:
+    """Charge the budget for writing a value to `count` places. Raises CommandError if that exceeds it."""
     budget.spend(count * PYTHON_STEP, count * COPYING * len(value))
 
 
