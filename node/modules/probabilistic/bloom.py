@@ -1,4 +1,9 @@
-"""The Bloom filter as a value: the sizes of its layers, and its stored forms."""
+"""The Bloom filter as a value: the sizes of its layers, and its stored forms.
+
+A filter is a chain of *layers*, each a Bloom filter of a fixed size. When the newest is full, one is added
+with `expansion` times its capacity. `filter_loops.py` has their bits. An *item* of `save` is a number or a
+string in the RDB file.
+"""
 
 from __future__ import annotations
 
@@ -139,6 +144,7 @@ class BloomFilter(filter_loops.Bloom, Filter):
 
     @property
     def items(self) -> int:
+        """The number of items that were added as new, over all layers."""
         count = 0
         layer: filter_loops.Layer | None = self.newest
         while layer is not None:
@@ -167,7 +173,7 @@ class BloomFilter(filter_loops.Bloom, Filter):
         return type(self)(layers, self.options, self.expansion)
 
     def _saved_shapes(self) -> list[Shape]:
-        """Return the shapes of the layers, with fewer than `MAX_COUNT` items in all."""
+        """Return the layers' shapes, with fewer than `MAX_COUNT` items in all, as a load requires."""
         shapes = []
         room = MAX_COUNT - 1
         for shape in map(Shape.of, self.layers):

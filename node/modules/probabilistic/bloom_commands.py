@@ -1,4 +1,9 @@
-"""The BF commands."""
+"""The BF commands.
+
+A filter is a chain of *layers* of a fixed size, of which the `newest` takes new items (`bloom.py`). It *is
+ordinary* if an item needs few hashes. In any other, the work of one command is limited, in units of about a
+nanosecond, so that it cannot stall the node. `store` creates a key, and propagates the filter's exact shape.
+"""
 
 from __future__ import annotations
 

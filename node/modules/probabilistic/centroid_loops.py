@@ -3,6 +3,8 @@
 
 Between two centroids, the estimates are linear. A centroid of weight 1 is a known observation, so nothing is
 spread around it.
+
+To *compress* is to sort the centroids and merge neighbors. The `compression` sets how many may remain.
 """
 
 from __future__ import annotations

@@ -17,6 +17,7 @@ class CountMinSketch(counting_loops.CountMin, Sketch):
     __slots__ = ()
 
     def blocks(self) -> Sequence[block_loops.Block]:
+        """Return the paged byte arrays that hold the sketch, which the base class frees in steps."""
         return (self.counters,)
 
     def copied(self) -> Self:

@@ -1,4 +1,8 @@
-"""The CMS commands."""
+"""The CMS commands.
+
+`require_work` refuses a command that would stall the node, from its work for each item and for each byte of
+the items, in units of about a nanosecond. Only a sketch of very many rows comes near that limit.
+"""
 
 from __future__ import annotations
 

@@ -2,6 +2,9 @@
 """The lookups and updates of count-min and top-k sketches.
 
 In the compiled module, `data` and `out` are C pointers. Only the scan of a heap and a merge use them.
+
+A `Block` (`block_loops.py`) is an array of 32-bit words in copy-on-write pages. Except for the last, those
+that were never written are all the same object, `_ZEROS`.
 """
 
 import math

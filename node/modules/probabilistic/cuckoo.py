@@ -93,7 +93,7 @@ class CuckooFilter(filter_loops.Cuckoo, Filter):
         return Header(items, first.buckets, deletes, *sizes, self.max_iterations, self.expansion)
 
     def work_per_item(self) -> int:
-        """Return the units of work (see `sketch.py`) for searching an item's buckets in all tables."""
+        """Estimate the nanoseconds for searching an item's buckets in all tables, for a command's limit."""
         return len(self.tables) * (30 + 14 * self.tables[0].bucket_size)
 
     def work_if_full(self) -> int:
@@ -107,6 +107,7 @@ class CuckooFilter(filter_loops.Cuckoo, Filter):
         return self.describe().build(tables)
 
     def header(self) -> bytes:
+        """Return the first chunk of CF.SCANDUMP, which `Header.parse` reads."""
         return _HEADER.pack(*self.describe())
 
     def save(self) -> Iterator[Item]:

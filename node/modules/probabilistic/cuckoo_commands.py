@@ -1,4 +1,9 @@
-"""The CF commands."""
+"""The CF commands.
+
+A filter grows by adding *tables*, which Redis calls sub-filters. The work of one command is limited, in units
+of about a nanosecond, so that it cannot stall the node (`sketch.py`). `store` creates a key, and propagates
+the filter's exact shape. A replayed command was accepted by its primary, so most limits do not apply to it.
+"""
 
 from __future__ import annotations
 
@@ -259,6 +264,7 @@ def delete(call: Call, key: bytes, item: bytes) -> Reply:
 
 
 def compact(call: Call, key: bytes) -> Reply:
+    """CF.COMPACT: move fingerprints from all newer tables to older ones, and drop emptied ones at the end."""
     _to_change(call, key, "Cuckoo filter was not found").compact(True)
     call.db.changed(key, "cf.compact")
     return OK

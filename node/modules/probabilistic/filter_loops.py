@@ -2,6 +2,9 @@
 """The lookups and updates of Bloom and cuckoo filters.
 
 In the compiled module, `data` is a C pointer. Only `Layer` has one, and checks its size when it is created.
+
+Layers and tables are `Block`s (`block_loops.py`): bytes in copy-on-write pages. `_page` returns the page of a
+position for reading, `_own_page` for writing, and `_IN_PAGE` masks a position to its offset there.
 """
 
 from shoal.node.modules.probabilistic import block_loops

@@ -1,4 +1,8 @@
-"""What the types have in common: the limits on their size, and their blocks."""
+"""What the types have in common: the limits on their size, and their blocks.
+
+A *block* (`block_loops.py`) is a byte array in copy-on-write pages. Unused ones can share the page `ZEROS`.
+An `Item` is one number or string of a value in an RDB file.
+"""
 
 from __future__ import annotations
 
@@ -58,6 +62,7 @@ class Sketch(ModuleValue):
     def blocks(self) -> Sequence[block_loops.Block]: ...
 
     def digest(self) -> Iterator[Item]:
+        """Yield the contents for DEBUG DIGEST: the saved items, with a string in parts taken part by part."""
         for item in self.save():
             yield from item if isinstance(item, list) else (item,)
 

@@ -46,6 +46,7 @@ class TDigest(centroid_loops.Digest, ModuleValue):
         return copy
 
     def effort(self) -> int:
+        """Estimate the work of `save`, in items: a mean and a weight for each centroid."""
         return 2 * len(self.centroids.means)
 
     def save(self) -> Iterator[Item]:

@@ -130,6 +130,7 @@ def merge(call: Call, key: bytes, numkeys: bytes, *arguments: bytes) -> Reply:
     digest = _new(call, compression, "allocation of destination digest failed")
     if sum([source.centroids.total for source in sources]) > MAX_OBSERVATIONS:
         raise _error("overflow detected")
+    # This limits the merge's work, so that it cannot stall the node. `spend` raises once it is exceeded.
     budget = budget_for(call, 20 * len(set(sources)))
     seen = set()
     for source in sources:

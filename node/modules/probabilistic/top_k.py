@@ -1,4 +1,8 @@
-"""The top-k sketch as a value."""
+"""The top-k sketch as a value.
+
+`buckets` and `heap` hold pairs of 32-bit words, a fingerprint and a count, and `names` has the item of each
+entry of the heap (`counting_loops.py`). `draws` counts the random numbers so far, and determines the next.
+"""
 
 from __future__ import annotations
 
@@ -37,9 +41,11 @@ class TopK(counting_loops.HeavyKeeper, Sketch):
         return copy
 
     def effort(self) -> int:
+        """Estimate the work of `save`, in short items. A large value is saved in steps."""
         return super().effort() + len(self.names)
 
     def pieces(self) -> list[object]:
+        """Return the pages and the names in groups, so that a large value is freed in steps."""
         starts = range(0, len(self.names), ENTRIES_PER_STEP)
         return [*super().pieces(), *(self.names[start : start + ENTRIES_PER_STEP] for start in starts)]
 

@@ -1,4 +1,8 @@
-"""The TOPK commands."""
+"""The TOPK commands.
+
+The work of one command is limited, in units of about a nanosecond, so that it cannot stall the node. An item
+that collides in a row draws random numbers to decay the count there, and `sketch.draws` counts those.
+"""
 
 from __future__ import annotations
 
