@@ -3,8 +3,13 @@
 A rule aggregates the *open* bucket, the one with the last sample, as the samples arrive. It writes the result
 when a sample falls into a later bucket. A change to an older sample recomputes its bucket from the source.
 
-While its destination is away, a rule keeps its open bucket, and notes the times of such changes as *stale*.
-The first write after the destination's return makes up for both.
+A destination is *away*, and its rule not *in force*, while its key is missing or does not name this source.
+Meanwhile, a rule keeps its open bucket, and notes the times of changes to older samples as *stale*. The first
+write after the destination's return makes up for both.
+
+`series.rules` has each rule's `Bucket` (`bucket_loops.py`) by its destination's key. `bucket.close` takes the
+following sample, returns the result and moves on to that sample's bucket. A time-weighted average needs the
+samples on both sides. `series.earliest` is the first timestamp that retention keeps.
 """
 
 from __future__ import annotations

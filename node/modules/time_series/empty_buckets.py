@@ -2,6 +2,9 @@
 
 Two samples can be 2**63 buckets apart, so the data does not bound such a reply. A gap is measured before it
 is filled, and a command that would pass the limit is refused.
+
+`Samples` are two arrays: here the starts of buckets, and their results. `kind` is an aggregator's position in
+`AGGREGATORS`. The *line* of a time-weighted average (twa) joins the samples that are not NaN.
 """
 
 from __future__ import annotations

@@ -145,6 +145,8 @@ def _last_samples(call: Call, shown: ShownLabels, filters: Sequence[Filter], has
     """Return this shard's rows for TS.MGET: a key, its shown labels, and its last sample or None."""
     rows = []
     for key, series in _matching(call, filters, shown.names):
+        # For the destination of a compaction rule, LATEST reports the bucket that its source has not closed
+        # yet.
         latest = open_bucket(call.db, series) if has_latest else None
         labels = () if shown is _NO_LABELS else shown.of(series.labels)
         rows.append((key, labels, latest or series.timeline.tail.last_sample()))

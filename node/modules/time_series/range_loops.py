@@ -1,5 +1,9 @@
 # cython: annotation_typing=False
-"""Walks over the chunks of a range, and collects their samples or buckets. `ranges.py` has the rest."""
+"""Walks over the chunks of a range, and collects their samples or buckets. `ranges.py` has the rest.
+
+A *batch* is two arrays, of timestamps and of values. `earliest` is the first timestamp that retention keeps.
+A `Bucket` (`bucket_loops.py`) aggregates samples. A *weighted* one, for twa, needs a sample on either side.
+"""
 
 from __future__ import annotations
 

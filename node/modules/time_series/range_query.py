@@ -80,7 +80,10 @@ def _parse_count(options: Options) -> int:
 
 
 def _parse_aggregation(options: Options) -> Aggregation:
-    """Parse AGGREGATION, with EMPTY and BUCKETTIMESTAMP, which must directly follow its operands."""
+    """Parse AGGREGATION, with EMPTY and BUCKETTIMESTAMP, which must directly follow its operands.
+
+    `options[word]` is a word's position. `shift` is how long after its start a bucket is reported.
+    """
     aggregation = Aggregation(*options.aggregation())
     at = options[b"AGGREGATION"]
     if b"EMPTY" in options:

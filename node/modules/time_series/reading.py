@@ -1,4 +1,8 @@
-"""Reads one series."""
+"""Reads one series.
+
+A compaction rule aggregates a *source* into a *destination*. Its *open* bucket is the one that is still being
+filled. The rule is *in force* while both keys exist and name each other (`series.py`).
+"""
 
 from __future__ import annotations
 

@@ -166,13 +166,15 @@ class Series(ModuleValue):
         return [chunks[at : at + _CHUNKS_PER_PIECE] for at in range(0, len(chunks), _CHUNKS_PER_PIECE)]
 
     def check(self) -> None:
+        """Assert that the counted memory and the order of the chunks are right, for DEBUG CHECK-DATASET."""
         counted = self.own_bytes
         self.recount()
         assert counted == self.own_bytes
         self.timeline.check()
 
     def digest(self) -> Iterator[Item]:
-        return islice(self.save(), 1, None)  # without the name
+        """Yield the saved items without the series' name, for DEBUG DIGEST."""
+        return islice(self.save(), 1, None)
 
     def saved_version(self) -> int:
         """Return version 8 unless a rule counts NaN. It holds NaN samples too, and more servers read it."""

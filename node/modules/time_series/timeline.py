@@ -2,6 +2,9 @@
 
 Chunks fill, grow and split at the same moments as in RedisTimeSeries. Retention frees whole chunks, so a
 replica of such a server must have the same ones to hold the same samples.
+
+A chunk (`chunk_loops.py`) is full at `size` bytes, and has `bits` in use. `pack` encodes samples as one
+chunk, and raises its size if they need more. `earliest` is the first timestamp that retention keeps.
 """
 
 from __future__ import annotations

@@ -3,6 +3,9 @@
 A late sample rewrites its chunk, and recomputes its bucket for each rule. With large chunks, long buckets or
 many rules, a short command could do that thousands of times. Work is counted in decoded samples, of about
 20 ns each.
+
+A sample is *late* unless it is after the series' last one. `series.rules` has a `Bucket` for each compaction
+rule, by its destination's key. The *open* bucket is that of the last sample. `budget.spend` raises the error.
 """
 
 from __future__ import annotations
@@ -91,7 +94,7 @@ def check_destinations(
 
 
 def _is_ahead(destination: Series, source: Series, bucket: bucket_loops.Bucket) -> bool:
-    """Whether the rule's open bucket will be late."""
+    """Whether the destination has a sample at or after the rule's open bucket, whose result will be late."""
     return destination.timeline.tail.last_time >= bucket.start_of(source.timeline.tail.last_time)
 
 

@@ -1,5 +1,11 @@
 # cython: annotation_typing=False
-"""Adds and deletes samples. Replicas get the timestamp in place of `*`."""
+"""Adds and deletes samples. Replicas get the timestamp in place of `*`.
+
+A sample is *late* unless it is after the series' last one, which is in the chunk `tail`. `follow_append` and
+`follow_change` update the destinations of compaction rules (`compaction.py`). The `check_` functions refuse a
+write that would stall the node (`write_limit.py`). `LateRuns` lets TS.MADD update a rule for several late
+samples together. A series without a duplicate policy uses the directive's, which a replica may not share.
+"""
 
 from __future__ import annotations
 
