@@ -269,6 +269,7 @@ class Graph:
 
     @property
     def max_level(self) -> int:
+        """The highest layer of the HNSW graph, for VINFO. It is 0 without a graph."""
         return max([int(generation.index.max_level) for generation in self._generations], default=0)
 
     def candidates(self, query: NDArray[Any], count: int, needed: int = 0) -> Rows | None:

@@ -3,6 +3,8 @@
 An expression becomes a list of steps in postfix order, so neither parsing nor testing is recursive.
 
 Source: Redis's "Filter expressions" page.
+
+A `Column` (`filter_columns.py`) has an operand's value for each element that is tested, or one for all.
 """
 
 from __future__ import annotations

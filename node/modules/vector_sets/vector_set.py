@@ -1,4 +1,9 @@
-"""The value of a key: elements in dense rows, and the search for the nearest ones."""
+"""The value of a key: elements in dense rows, and the search for the nearest ones.
+
+A *record* (`records.py`) has an element's quantized vector, an id, and links to some older neighbors. Those
+links serve only to save the set in Redis's format. Searches use `graph` (`vector_graph.py`), which may lack
+rows that a timer has yet to add. These *unlinked* rows are scanned.
+"""
 
 from __future__ import annotations
 
@@ -187,6 +192,7 @@ class VectorSet(ModuleValue):
         return size + self.graph.memory + (0 if self.projection is None else self.projection.nbytes)
 
     def effort(self) -> int:
+        """Estimate the work of `save`, in short items. Unlike elsewhere in this class, this is not EF."""
         return len(self) * 2 * LINKS + self.memory_bytes() // 1000
 
     def save(self) -> Iterator[Item]:
@@ -209,6 +215,7 @@ class VectorSet(ModuleValue):
         return loaded
 
     def digest(self) -> Iterator[Item]:
+        """Yield the contents for DEBUG DIGEST, without ids, links and rows, which may differ on replicas."""
         yield from (self.layout.dimensions, int(self.layout.quantization), self.links)
         for name in self.sorted_names:
             row = self.rows[name]
@@ -228,6 +235,7 @@ class VectorSet(ModuleValue):
         self.graph.join(db.use_index(Backlog), key)
 
     def pieces(self) -> list[object]:
+        """Return the elements in groups, so that a large set is freed in steps."""
         return [
             column[start : start + _ROWS_PER_PIECE]
             for column in (self.names, self.records, self.attributes)

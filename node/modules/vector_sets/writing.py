@@ -1,4 +1,7 @@
-"""VADD, VREM and VSETATTR."""
+"""VADD, VREM and VSETATTR.
+
+A set's `layout` quantizes a vector into a *record*, whose `tail` begins with the norm (`records.py`).
+"""
 
 from __future__ import annotations
 
