@@ -21,6 +21,8 @@ _MAX_DIGESTED_HOLES = 64
 
 
 class _ArrayKeys(NewerKeys):
+    """Lists the keys that hold arrays, so that a snapshot knows that it needs the format of Redis 8.8."""
+
     types = (ArrayValue,)
     ignored_events = ("arset", "armset", "arinsert", "arring", "arseek", "ardel", "ardelrange")
 

@@ -1,4 +1,10 @@
-"""One numbered database. `key_access.py` reads and writes single keys, and `stored_keys.py` lists them."""
+"""One numbered database. `key_access.py` reads and writes single keys, and `stored_keys.py` lists them.
+
+Three kinds of subscriber follow changes (`observers.py`): watchers, for WATCH and blocked clients; observers,
+such as keyspace notifications; and indexes, such as those of search. A snapshot in progress saves a key
+before it changes. Without any of these, the store can work in bulk. To *drop* a key is to delete it without a
+command, as eviction does.
+"""
 
 from __future__ import annotations
 
@@ -23,7 +29,7 @@ class Database(StoredKeys):
     # --- reading -----------------------------------------------------------------------------------
 
     def peek_all(self, slot: int, keys: Sequence[bytes]) -> list[tuple[bytes, Value]]:
-        """`peek` at several keys of one slot. Returns the existing keys with their values."""
+        """Return the live keys among these with their values, counting no access. `slot` is not needed."""
         return [(key, value) for key in keys if (value := self.peek(key)) is not None]
 
     def read_all(self, keys: Sequence[bytes]) -> list[Value | None]:
@@ -39,7 +45,10 @@ class Database(StoredKeys):
         return values
 
     def view_hash(self, key: bytes) -> HashValue | LiveFields | None:
-        """Read a hash for a query. It only hides expired fields, since deleting them updates each index."""
+        """Read a hash for a search query. Returns None if there is no live field, or for another type.
+
+        Expired fields are only hidden, by a `LiveFields` view, since deleting them would update each index.
+        """
         value = self.read(key)
         if type(value) is HashValue:
             return value
@@ -65,7 +74,10 @@ class Database(StoredKeys):
         self.keyspace.observers.report(self, key, Change.LOADED)
 
     def observes_loaded(self, values: Iterable[Value]) -> bool:
-        """Whether each of these values needs a `load`. Otherwise the store may take them as a batch."""
+        """Whether an index or observer wants any of these values, which come from a snapshot.
+
+        If so, each needs a `load`. Otherwise the store may take them as a batch.
+        """
         observers = self.keyspace.observers.of
         load_observers = observers[Change.LOADED] | observers[Change.CREATED]
         filters = *self.indexes.filters, *load_observers.values()
@@ -85,7 +97,7 @@ class Database(StoredKeys):
             keyspace.changes += len(keys)
 
     def delete_hidden(self, key: bytes) -> bool:
-        """Remove a key even if it is expired and only hidden, as on a replica."""
+        """Remove a key even if it has expired, as on a replica. Returns False if it is not stored."""
         if self.store.get(key) is None:
             return False
         self._remove(key)
@@ -207,7 +219,10 @@ class Database(StoredKeys):
         return [position for position, cls in enumerate(classes) if cls in indexed] if indexed else []
 
     def drop_from_slot(self, slot: int, limit: int, event: str | None = None) -> list[bytes]:
-        """`drop` and return up to `limit` keys of a slot, expired or not."""
+        """`drop` and return up to `limit` keys of a slot, expired or not.
+
+        `event` is the keyspace event to emit for each, if any. The caller propagates the deletions.
+        """
         keys = self.store.scan_slot(slot, 0, limit)[1][:limit]
         if self._reports_dropped_keys or self._indexed_positions(keys):
             for key in keys:

@@ -49,6 +49,7 @@ def _check_key(database: Database, key: bytes) -> None:
         indexed = database.expiring_hashes.group_table(key_slot(key)).get(key)
         is_indexed = indexed is not None and indexed <= min(value.expiries.at.values())
         ensure(is_indexed, "it is known when the next field of a hash expires")
+    # Streams that only the format of Redis 8.8 can store have an index, in `expiry/newer_streams.py`.
     if isinstance(value, Stream) and value.has_newer_state:
         index = newer_streams(database)
         ensure(index is not None and key in index.group_table(key_slot(key)), "a newer stream is listed")

@@ -5,6 +5,9 @@ The rule: it gets every change from its first moment. Meanwhile a scan gives it 
 when the scan arrives there.
 Why it is right: a key that changes reaches the index with that change. The scan finds every other key. The
 scan belongs to the store, like the index, so SWAPDB moves it along and a flush ends it.
+
+An index is a `KeyIndex` (`observers.py`): data derived from keys, such as a search index. Its *factory*
+creates it and also serves as its name.
 """
 
 from __future__ import annotations
@@ -35,7 +38,7 @@ class Store(Protocol):
 
 
 class _Scan:
-    """A position among the keys of a store, hidden slots included."""
+    """A position among the keys of a store, including the slots that a migration hides from clients."""
 
     def __init__(self, total: int) -> None:
         self._total = total
@@ -115,6 +118,7 @@ class Indexes:
     # --- whole indexes -----------------------------------------------------------------------------
 
     def add(self, factory: IndexFactory) -> KeyIndex:
+        """Create an index without keys, and return it. `begin_filling` gives it the existing ones."""
         index = factory()
         self._entries[factory] = _Entry(index)
         self._list_entries()

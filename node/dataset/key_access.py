@@ -61,7 +61,7 @@ class KeyAccess:
         self.indexes = indexes
         self.watchers: dict[bytes, list[Watcher]] = {}
         self._hidden: frozenset[int] = frozenset()
-        """The slots that clients cannot list, because they are being imported. See `hide_slots`."""
+        """The slots that clients cannot list, as they are being imported or have left. See `hide_slots`."""
         self._held: frozenset[int] = frozenset()
         """The slots whose expired keys are not deleted: the hidden ones, and those being handed off."""
 
@@ -105,6 +105,7 @@ class KeyAccess:
         return self.store.get(key)
 
     def is_hidden(self, key: bytes) -> bool:
+        """Whether the key is only a migration's copy: its slot is being imported, or has left."""
         return bool(self._hidden) and key_slot(key) in self._hidden
 
     def read_string(self, key: bytes) -> bytes | None:
@@ -207,6 +208,7 @@ class KeyAccess:
         """Store a value with its expiry, after snapshots and indexes have learned that the old one goes."""
         if (kind := VALUE_TYPES.get(type(value))) is None:
             raise unregistered(value)
+        # A type may need to see the key first, for example to add an index of its own.
         if kind.stored is not None:
             kind.stored(value, self, key)
         keyspace = self.keyspace
@@ -218,9 +220,9 @@ class KeyAccess:
         if self.store.put(key, value, expiry_ms) and keyspace.observers.writes:
             keyspace.observers.report(self, key, Change.CREATED, "new")
         if isinstance(value, ExpiringHash):
-            watch_fields(self, key, value)
+            watch_fields(self, key, value)  # so that active expiry finds its fields
         elif type(value) is Stream and value.has_newer_state:
-            list_stream(self, key, value)
+            list_stream(self, key, value)  # a snapshot with it needs the format of Redis 8.8
 
     def replace(self, key: bytes, value: Value) -> None:
         """Change only the value of a key that was just found. Call `changed` afterwards."""
@@ -304,7 +306,10 @@ class KeyAccess:
         self.report(key, _BOOKKEEPING, event)
 
     def announce(self, key: bytes, event: str | None, *, by_command: bool = True) -> None:
-        """Report a change without counting it, as for a command's second event."""
+        """Report a change without counting it, as for a command's second event.
+
+        Without `by_command`, observers get it as `Change.DROPPED`, like an eviction.
+        """
         self.store.recount(key)
         self.report(key, _WRITTEN if by_command else Change.DROPPED, event)
 
@@ -369,6 +374,7 @@ class KeyAccess:
 
     @property
     def expiring_hashes(self) -> ExpiringHashes:
+        """The index in which active expiry finds the hashes that have fields with a TTL."""
         return cast(ExpiringHashes, self.indexes.by_factory[ExpiringHashes])
 
     # --- snapshots ---------------------------------------------------------------------------------
@@ -387,8 +393,9 @@ class KeyAccess:
 
     def save_for_snapshots(self, key: bytes, slot: int | None = None) -> None:
         """Let snapshots save a key that is about to change. Plug-ins may pass `slot`, which is not needed."""
+        # If a plug-in's command fails halfway, the keys that are listed here are propagated as they then are.
         if self.keyspace.changing_keys is not None:
             self.keyspace.changing_keys[self.index, key] = None
-        if self.store.preserve(key):
+        if self.store.preserve(key):  # true if a snapshot must write what it has taken now
             for snapshot in self.keyspace.snapshots:
                 snapshot.write_early()

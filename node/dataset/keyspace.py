@@ -1,6 +1,10 @@
 """The keyspace: all databases of a node, and the operations that span several of them.
 
 Its clocks, counters and observers are in the base class, in `keyspace_state.py`.
+
+In a cluster, database 0 is sharded by key. Each higher one may be *whole*: all its keys then belong to one
+slot, its *home slot*. A set of slots is an integer with a bit for each. *Module data* is a plug-in's data
+outside of keys, such as the definitions of search indexes. *Own data* is that of a single database.
 """
 
 from __future__ import annotations
@@ -68,7 +72,8 @@ class Keyspace(KeyspaceState):
     def hide_slots(self, slots: int, paused: int = 0) -> None:
         """Hide the keys that would move with `slots`, and pause the expiry of those that move with `paused`.
 
-        Both are bit sets, and replace the previous ones. See `Database.hide_slots`.
+        `slots` are being imported or have left, so clients must not list their keys. `paused` are about to
+        change their owner. Both replace the previous sets. See `Database.hide_slots`.
         """
         for database in (self.databases[0], *self.whole_databases):
             hidden_bits = database.filed_under(slots)
@@ -79,7 +84,7 @@ class Keyspace(KeyspaceState):
     def expire_local_keys(self, limit: int) -> None:
         """Check up to `limit` of `local_expiries`: delete the expired keys and queue the others again.
 
-        A writable replica must do this itself, because its primary sends no DEL for these keys.
+        Clients of a writable replica gave these keys their TTL, so the primary sends no DEL for them.
         """
         queue = self.local_expiries
         for index, key in list(islice(queue, limit)):
@@ -100,6 +105,7 @@ class Keyspace(KeyspaceState):
             database.build_indexes()
 
     def set_defragmenting(self, is_on: bool) -> None:
+        """Tell all stores whether `activedefrag` is on."""
         self.is_defragmenting = is_on
         for database in self.databases:
             database.store.set_defragmenting(is_on)
@@ -144,7 +150,10 @@ class Keyspace(KeyspaceState):
         del self.unix_us
 
     def flush(self, *, lazily: bool = False, cause: str = "reset") -> int:
-        """Drop every key of every database; returns how many. See `Database.flush`."""
+        """Drop every key of every database, and return how many. With `lazily`, they are freed in steps.
+
+        Observers get `cause`: "flushall", or "reset" before a dataset is loaded.
+        """
         removed = sum(database.drop_all(lazily=lazily) for database in self.databases)
         self.observers.report_replaced(self.databases, cause)
         return removed
@@ -170,7 +179,7 @@ class Keyspace(KeyspaceState):
                     mine.store.set_last_access(key, *last_access)
 
     def adopt(self, other: Keyspace) -> None:
-        """Replace the contents with those of `other`, which must not be used afterwards."""
+        """Replace the contents with those of `other`, after a full sync. Do not use `other` again."""
         for database in self.databases:
             database.drop_all(lazily=True)
         self.local_expiries.clear()

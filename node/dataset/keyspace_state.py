@@ -1,8 +1,9 @@
 # cython: annotation_typing=False
 """The state that all databases of a node share: clocks, counters, settings and observers.
 
-There are two clocks, and the server sets both once per turn. `now_ms` is Unix time, used for expiry and
-stream ids. It jumps when the system clock is corrected. `steady_ms` is monotonic and measures durations.
+There are two clocks, and the server sets both once per *turn*, an iteration of the event loop. `now_ms` is
+Unix time, used for expiry and stream ids. It jumps when the system clock is corrected. `steady_ms` is
+monotonic and measures durations.
 
 An expired key is treated in one of three ways. A primary deletes it and propagates a DEL. A replica, or a
 primary whose writes are paused, answers as if it were gone. A replayed command still sees it, because it
@@ -53,7 +54,7 @@ class KeyspaceState:
         """Whether `activedefrag` is on."""
 
         self.owns_expiry = True
-        """Whether this node decides when keys expire. Only the server's gates set it."""
+        """Whether this is a primary that is neither paused nor loading. `server/state/gates.py` sets it."""
         self.is_replaying = False
         """Whether the running command has first run elsewhere. Only `Replaying` sets it."""
         self.local_expiries: dict[tuple[int, bytes], None] = {}
@@ -82,6 +83,7 @@ class KeyspaceState:
         self.own_data: dict[int, dict[type[ModuleData], ModuleData]] = {}
         """The same for single databases, by number. See `ModuleData.is_per_database`."""
         self.module_data_changes = 0
+        """Counts the changes to module data, so that the server can tell whether there were any."""
         self.index_factories: list[IndexFactory] = []
         """Each store has one index from each. See `Keyspace.add_index`."""
         self.fills_indexes = False

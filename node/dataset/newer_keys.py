@@ -1,4 +1,8 @@
-"""Lists the keys that only Redis 8.8's format can store, because a snapshot declares its version first."""
+"""Lists the keys that only Redis 8.8's format can store, because a snapshot declares its version first.
+
+The database calls `put` and `remove` as keys change (`KeyIndex`). `has_keys` then tells a snapshot, without a
+scan, whether it needs the newer RDB version.
+"""
 
 from __future__ import annotations
 

@@ -2,6 +2,10 @@
 
 A *whole* database has a `home_slot`. In the cluster, all its keys belong to that slot, and migrate together.
 The store still files each key under the hash slot of its name. A set of slots is an integer with a bit each.
+
+A *hidden* slot is being imported, or has left and awaits deletion. Clients cannot list its keys. *Own data*
+is the `ModuleData` of a single database, such as the definitions of its search indexes. An index is named by
+its *factory* (`indexes.py`).
 """
 
 from __future__ import annotations
@@ -49,7 +53,7 @@ class StoredKeys(KeyAccess):
         self.departures = 0
         """Grows when a whole database becomes hidden, so that a long read can tell that it has moved."""
         self.flushes = 0
-        """How often it was flushed."""
+        """How often it was flushed, so that a migration can notice a flush."""
 
     def exchange_keys(self, other: StoredKeys) -> None:
         """Swap all keys with another database. Snapshots and indexes follow them; hidden slots do not."""
@@ -155,7 +159,7 @@ class StoredKeys(KeyAccess):
                 self.indexes.fill_one(self.store, factory)
 
     def update_indexes(self, keys: Iterable[bytes]) -> None:
-        """Report keys that compiled handlers may have changed."""
+        """Give the indexes the current values of keys that compiled command handlers may have changed."""
         for key in keys:
             self.indexes.update(key, self.store.get(key))
 
@@ -222,7 +226,7 @@ class StoredKeys(KeyAccess):
     # --- without hidden slots ----------------------------------------------------------------------
 
     def hide_slots(self, bits: int, paused: int = 0) -> None:
-        """Set the hidden slots, one bit for each. A node hides the slots that it is importing.
+        """Set the hidden slots, one bit for each: those being imported, and those that have just left.
 
         Their keys are saved and can be reached by name. But clients cannot list or count them, and neither
         active expiry nor eviction picks them.
@@ -244,7 +248,7 @@ class StoredKeys(KeyAccess):
 
     @property
     def is_hidden_copy(self) -> bool:
-        """Whether this whole database is here only for a migration."""
+        """Whether this is a whole database that clients cannot see, because its home slot is migrating."""
         return self.home_slot is not None and self.has_hidden_slots
 
     def _apply_hidden(self) -> None:
@@ -346,6 +350,7 @@ class StoredKeys(KeyAccess):
 
 
 def _index_factories(keyspace: KeyspaceState, own: list[ModuleData]) -> list[IndexFactory]:
+    """Return the indexes of a database: for field expiry, of the keyspace, and those of module data."""
     defined = [factory for data in (*keyspace.module_data.values(), *own) for factory in data.indexes()]
     return [ExpiringHashes, *keyspace.index_factories, *defined]
 

@@ -1,5 +1,5 @@
 # cython: annotation_typing=False
-"""Reads many short decimal numbers exactly."""
+"""Reads many short decimal numbers exactly, for the arithmetic of AROP (`commands/array/arithmetic.py`)."""
 
 _MAX_BYTES = 18
 _ZERO, _MINUS, _POINT = b"0-."

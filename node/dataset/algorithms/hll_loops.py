@@ -13,6 +13,8 @@ previous one.
 
 A client can store any bytes as a sketch. In the compiled module, `data` and `out` are C pointers, so each
 function checks their sizes itself.
+
+`word_casts` loads and stores little-endian words of eight bytes, so that eight registers take one step.
 """
 
 import math

@@ -2,6 +2,9 @@
 """Decodes listpacks, and the entries of stream nodes. `structures/listpack.py` describes the elements.
 
 Only `elements` and `index_node` check their input. The others read what this node has written or checked.
+
+A stream id is one integer: the milliseconds above a 64-bit sequence number. In the compiled module, `data` is
+a C pointer, which is why the functions assign their bytes to it.
 """
 
 from collections.abc import Sequence

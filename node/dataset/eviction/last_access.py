@@ -1,4 +1,9 @@
-"""Reads and sets a key's idle time or LFU counter, whichever the eviction policy tracks."""
+"""Reads and sets a key's idle time or LFU counter, whichever the eviction policy tracks.
+
+The store keeps the pair (time, LFU counter) for each key. The time is on the monotonic clock `steady_ms`, and
+`NEW` is a counter's initial value. A test can make an embedded node *skip* time, which adds to all idle
+times. `Keyspace.skips` lists when that happened, each time with the total so far.
+"""
 
 from __future__ import annotations
 

@@ -42,7 +42,7 @@ class ExpiringHashes(ExpiryIndex, KeyIndex):
         heap_class = FieldExpiries  # a fifth of the memory; it lacks only what `due` and `random_keys` need
 
         def pieces(self) -> list[object]:
-            """With a common hash tag, one heap has all keys."""
+            """Return each heap's parts, to be freed in steps. With a common hash tag, one has all keys."""
             return [heap.pieces for heap in super().pieces()]
 
     def put(self, key: bytes, value: Value) -> None:
@@ -59,6 +59,7 @@ class ExpiringHashes(ExpiryIndex, KeyIndex):
         self.discard(key_slot(key), key)
 
     def slots_hidden(self, slots: Set[int]) -> None:
+        """Leave out of active expiry the slots that a migration hides, because another shard owns them."""
         self.pause(slots)
 
 
@@ -149,6 +150,7 @@ def _expire_fields(
     keyspace = database.keyspace
     if not value.expiries.has_due(keyspace.now_ms):
         return value, 0
+    # A snapshot in progress saves the hash first. If it keeps the object, the key gets a copy.
     value = database.writable(key, value)
     fields = value.take_due(keyspace.now_ms, limit)
     for field in named:

@@ -57,7 +57,7 @@ class ExpiryIndex:
         return heap is not None and key in heap.at and heap.at[key] <= now_ms
 
     def pause(self, slots: Iterable[int]) -> None:
-        """Set the slots whose groups `next` and `pop_due` skip."""
+        """Set the slots whose groups `next` and `pop_due` skip, because they are migrating."""
         self._paused = frozenset(slot >> GROUP_SHIFT for slot in slots)
         self._rebuild_order()
 
@@ -141,7 +141,7 @@ class ExpiryIndex:
         return [name for heap in chosen for name in heap.random_names(rng, 1)]
 
     def pieces(self) -> list[object]:
-        """See `KeyIndex.pieces`."""
+        """Return the heaps, so that a dropped index can be freed one heap at a time."""
         return [heap for heap in self.heaps if heap is not None]
 
     def check(self) -> None:

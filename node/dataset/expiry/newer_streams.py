@@ -5,6 +5,10 @@ So a stream is listed when it gets such state, and stays until a visit finds tha
 
 Each node frees messages by its own clock. Replicas cannot differ in entries because of that, since only a
 primary decides what is a duplicate.
+
+An idempotent producer sends XADD with IDMP, and the stream remembers each *message* for a while to detect
+duplicates. A *released* entry is a pending one that XNACK has taken from its consumer. Both are *newer
+state*, which only the RDB format of Redis 8.8 can store.
 """
 
 from __future__ import annotations
@@ -26,6 +30,7 @@ class NewerStreams(ExpiryIndex, KeyIndex):
     """The keys by the time of their next visit."""
 
     types = ()
+    """No write updates this index. Only `list_stream` and the visits do."""
 
 
 class StreamStore(Protocol):

@@ -7,5 +7,5 @@
 - `discarded_keys.py`, `discarded_values.py`: deleted keys and large values that are freed in steps.
 
 These classes define the interface and implement it in pure Python. `native/key_store.pyx` is the compiled
-implementation. `stored_keys.py` chooses between them.
+implementation. `key_access.py` chooses between them.
 """

@@ -64,7 +64,10 @@ class DiscardedValues:
         return len(self._remains) + len(self._in_snapshots)
 
     def add(self, values: Iterable[Value], data_bytes: int, held_values: Container[int]) -> None:
-        """Take values that have just left the data. `held_values` has the ids of those in snapshots."""
+        """Take values that have just left the data. `held_values` has the ids of those in snapshots.
+
+        `data_bytes` is the memory of the dataset without them.
+        """
         added = list(map(_Remains.of, values))
         # The values have left `data_bytes`. Adding them back shows how much the other data has grown.
         self.keep_up(data_bytes + sum(each.size for each in added if each.value_id not in held_values))
@@ -79,7 +82,7 @@ class DiscardedValues:
             self._place([_Remains(pieces, size)], ())
 
     def add_flushed(self, values: Iterable[Value]) -> None:
-        """Take values that left the data some time ago. They wait for `resume`."""
+        """Take the large values of flushed keys. They wait for `resume`, which checks for snapshots."""
         self._in_snapshots += map(_Remains.of, values)
 
     def resume(self, held_values: Container[int]) -> None:

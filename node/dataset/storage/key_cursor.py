@@ -1,4 +1,8 @@
-"""A snapshot's position in a key store. `snapshot.py` explains the rule that it follows."""
+"""A snapshot's position in a key store.
+
+There is no fork, so keys change while the snapshot runs. A key that is still to be delivered is taken just
+before its first change, and skipped later. `snapshot.py` explains why that is consistent.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""The memory count of a pure key store: by key, by slot and in total."""
+"""The memory count of a pure key store: by key, by slot and in total.
+
+A value that is not `bytes` can change in place. So its last counted size is kept, in a dict for each group of
+slots, and is subtracted at the next change.
+"""
 
 from __future__ import annotations
 

@@ -5,6 +5,9 @@ slot depends only on its own size. Expiries and last accesses are kept per group
 
 The hot methods compute the slot of an untagged key inline, as its CRC16 modulo 16,384: calling `key_slot`
 would make a GET 10% slower.
+
+A *cursor* is the position of a snapshot in progress (`key_cursor.py`), unlike the integer that a scan
+returns. `steady_ms` is the monotonic clock, and `NEW` is the initial value of an LFU counter.
 """
 
 from __future__ import annotations
@@ -133,7 +136,7 @@ class KeyStore:
     def remove_due(self, until_ms: int, limit: int, kept: tuple[KeyFilter, ...] = (), /) -> int:
         """`remove` up to `limit` keys that expire up to `until_ms`, the earliest first. Returns how many.
 
-        It stops at a value whose class is in one of the filters.
+        It stops at a value that a filter in `kept` selects, because the caller must tell an index of it.
         """
         for done in range(limit):
             if (found := self.next_expiry(until_ms)) is None:
@@ -216,10 +219,10 @@ class KeyStore:
             self.keyspace.data_bytes += self._sizes.change(slot, key, value, value)
 
     def set_defragmenting(self, is_on: bool, /) -> None:
-        """Follow a change of `keyspace.is_defragmenting`. Only the compiled store can choose its memory."""
+        """Follow a change of `activedefrag`. Only the compiled store can choose its memory."""
 
     def move_keys(self, position: tuple[int, int], count: int, /) -> tuple[tuple[int, int] | None, int]:
-        """Move about `count` keys to new memory. Returns the next position and how many have moved.
+        """Defragment about `count` keys. Returns the next position and how many have moved to new memory.
 
         The first position is (0, 0), and None is the end. Python objects cannot be moved.
         """
@@ -263,7 +266,7 @@ class KeyStore:
         return keys if len(keys) <= limit else None
 
     def pause_expiry(self, slots: Set[int], /) -> None:
-        """Set the slots that `next_expiry` skips. It may skip their whole groups."""
+        """Set the slots that `next_expiry` skips during their migration. It may skip their whole groups."""
         self.expiries.pause(slots)
 
     # --- sampling ----------------------------------------------------------------------------------
@@ -356,7 +359,10 @@ class KeyStore:
         return KeyCursor(self, range(SLOT_COUNT) if slots is None else slots)
 
     def preserve(self, key: bytes, /) -> bool:
-        """Deliver a key to the cursors that still need it. Returns whether one must be emptied now."""
+        """Deliver a key that is about to change to the cursors that still need its old value.
+
+        Returns True if a snapshot must write what its cursor has collected before the change is made.
+        """
         slot = key_slot(key)
         must_write = False
         for cursor in self.cursors:

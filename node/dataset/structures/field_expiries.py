@@ -93,7 +93,7 @@ class FieldExpiries:
         for name, at_ms in self._earliest.at.items():
             if at_ms <= now_ms:
                 count += self._parts[name[0]].count_due(now_ms)
-                let_threads_run()
+                let_threads_run()  # the heartbeat thread must not wait for a long count
         return count
 
     def next(self) -> tuple[int, bytes] | None:

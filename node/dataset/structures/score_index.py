@@ -36,7 +36,7 @@ class ScoreIndex:
 
     def __init__(self, pairs: Iterable[tuple[float, bytes]] = ()) -> None:
         ordered = list(pairs)
-        long_calls.sort(ordered)
+        long_calls.sort(ordered)  # in batches, so that the heartbeat thread can run
         self._limit = SMALLEST_LIMIT
         while self._limit**2 < 2 * len(ordered):
             self._limit *= 2
@@ -254,6 +254,7 @@ class ScoreIndex:
 
     @property
     def _sums(self) -> ChunkSizes:
+        """The Fenwick tree of the chunk sizes, which is built if it is missing."""
         if self._sizes is None:
             self._sizes = ChunkSizes(map(len, self._scores))
         return self._sizes

@@ -34,6 +34,7 @@ class Slice:
         self.last = indexes[len(values) - 1]
 
     def is_dense(self) -> bool:
+        """Whether the indexes are consecutive, so that a rank needs no search."""
         return self.first + len(self.values) - 1 == self.last
 
     def rank(self, index: int) -> int:
@@ -70,6 +71,7 @@ class ArrayValue:
         return self._slice(len(self.slices) - 1).last + 1 if self.slices else 0
 
     def _slice(self, position: int) -> Slice:
+        """Return a slice. In the compiled module, this gives the result its C type."""
         return self.slices[position]
 
     def _locate(self, index: int) -> int:

@@ -47,7 +47,7 @@ class EncodingLimits:
 
 
 def of_string(value: bytes | bytearray, limits: EncodingLimits) -> bytes:
-    if isinstance(value, bytearray):
+    if isinstance(value, bytearray):  # it was modified in place, as by APPEND
         return b"raw"
     if parse_integer(value) is not None:
         return b"int"

@@ -3,6 +3,8 @@
 A node is normally one `bytes` of RESP bulk strings, which is split at CRLF to reach an element. It is a tuple
 instead if an element contains CRLF, or is too large to copy on every access. Nodes are immutable, so copies
 of a list share them.
+
+To *frame* elements is to encode them as bulk strings. `frame_short` gives None for one of 512 bytes or more.
 """
 
 from __future__ import annotations

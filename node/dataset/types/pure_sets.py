@@ -8,7 +8,7 @@ from shoal.node.dataset.structures.table import Table, WideTable
 
 
 class SetValue(Table[int]):
-    """A set, stored as a table whose values are all 0."""
+    """A set, stored as a table whose values are all 0. A large one turns into a `WideSet` in place."""
 
     __slots__ = ()
 

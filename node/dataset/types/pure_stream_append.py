@@ -3,6 +3,10 @@
 Most entries have the node's fields and the same millisecond as the previous entry. Their common bytes are
 cached here, so an append takes a few comparisons and one concatenation. With an automatic id, it also needs
 no 128-bit arithmetic.
+
+A node is a listpack (`stream_node_loops.py`). Each entry has its flags, its id as two *deltas* from the
+node's first id, its values and an element count. It has field names only if they differ from the node's.
+`NUMBERS` holds the encodings of small integers, and `NUMERALS` their decimal texts.
 """
 
 from __future__ import annotations

@@ -2,6 +2,9 @@
 
 A group can have very many consumers, since clients often make up a new name at each start. So copies of a
 group share their consumers, and a lookup by name copies the one that it finds.
+
+Each consumer is wrapped in a `Membership` (`stream_group_loops.py`) with the *token* of the group that owns
+it. A group with another token copies the consumer before it changes it.
 """
 
 from __future__ import annotations

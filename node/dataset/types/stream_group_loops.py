@@ -152,6 +152,7 @@ class PendingLists:
         self.tally = Tally()
 
     def _grow(self, added_bytes: int) -> None:
+        """Add to the memory count of the group, and to that of its stream."""
         self.memory_bytes += added_bytes
         self.tally.memory_bytes += added_bytes
 

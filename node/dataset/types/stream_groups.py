@@ -3,6 +3,10 @@
 Both the group and the consumer index a pending entry by its id. Copies of a group share the chunks of these
 indexes and the entries in them. So a change replaces an entry: only the one that `assign` or `deliver` has
 just returned may be modified.
+
+A *released* entry is still pending, but XNACK has taken it from its consumer. `_by_delivery` is a third
+index. Its keys are integers with the delivery time in the top bits and the id in the lowest, and released
+entries come first.
 """
 
 from __future__ import annotations
@@ -44,7 +48,11 @@ class ConsumerGroup(PendingLists):
         super().__init__(last_id, entries_read, Consumers())
 
     def by_delivery(self, until_ms: int | None = None) -> Iterator[int]:
-        """The ids of pending entries that were last delivered up to this time, the earliest first."""
+        """The ids of pending entries that were last delivered up to this time, the earliest first.
+
+        This serves the CLAIM option of XREADGROUP. From its first use on, the group keeps the order of
+        deliveries within a millisecond, and a delivery wakes blocked readers.
+        """
         self.is_read_by_delivery = True
         for order in self._by_delivery:
             if until_ms is not None and order >> TIME_SHIFT > until_ms:

@@ -62,7 +62,7 @@ def next_id(last_id: int, now_ms: int) -> tuple[int, bytes]:
     return following, format_id(following)
 
 
-@lru_cache(maxsize=1)  # the time is constant during a turn
+@lru_cache(maxsize=1)  # the time is constant during an iteration of the event loop
 def id_prefix(milliseconds: int) -> bytes:
     return b"%d-" % milliseconds
 

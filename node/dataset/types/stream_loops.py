@@ -1,5 +1,9 @@
 # cython: annotation_typing=False, nonecheck=True
-"""The steps of a stream that commands take for each entry. `streams.py` describes it, and adds the rest."""
+"""The steps of a stream that commands take for each entry. `streams.py` describes it, and adds the rest.
+
+Entries are stored in *nodes*, the listpacks of Redis. An id is one integer: the milliseconds above a 64-bit
+sequence number. The counters of groups wrap around as Redis's signed 64-bit integers do.
+"""
 
 from __future__ import annotations
 
@@ -148,7 +152,7 @@ class StreamEntries:
             if self._trims_whole(node, max_length, min_id):
                 self._drop_node(node)
                 self.length -= len(node)
-                let_threads_run()
+                let_threads_run()  # the heartbeat thread must not wait for a long trim
                 continue
             if not approximate:
                 surplus = node.position(min_id) if max_length is None else self.length - max_length

@@ -3,6 +3,9 @@
 
 A message is forgotten when its entry's id is older than the duration, or when its producer has sent too many
 newer ones. Copies share each producer until one of them changes it.
+
+A producer is the `pid` of XADD's option IDMP, and a *message* is its `iid`, by which a retry is recognized.
+An entry id is one integer, with the milliseconds above the sequence number.
 """
 
 from __future__ import annotations

@@ -44,7 +44,12 @@ class Stream(StreamEntries):
 
     @property
     def has_newer_state(self) -> bool:
-        """Whether it needs the stored form of Redis 8.8. Counters alone do not, so there is a way back."""
+        """Whether only the RDB format of Redis 8.8 can store the stream.
+
+        It is so with remembered messages or changed limits of idempotent producers, or with entries that
+        XNACK has released. The producers' counters are ignored, so that a stream can return to the older
+        format.
+        """
         producers = self.producers
         if producers and (producers.tracked or (producers.duration, producers.max_size) != DEFAULT_LIMITS):
             return True
@@ -55,7 +60,11 @@ class Stream(StreamEntries):
         return self.drop_front(*trim)
 
     def trim_each(self, trim: Trim, *, only_acknowledged: bool) -> list[int]:
-        """Trim entry by entry; returns the deleted ids. An approximate trim differs by its limit only."""
+        """Trim entry by entry, for the options DELREF and ACKED, and return the deleted ids.
+
+        With `only_acknowledged`, an entry stays until all groups have read and acknowledged it. An
+        approximate trim differs from an exact one only by its limit.
+        """
         return self.delete_each(trim.max_length, trim.min_id, trim.limit, only_acknowledged)
 
     # --- reading -----------------------------------------------------------------------------------

@@ -75,6 +75,7 @@ def is_empty(value: Value) -> bool:
 
 
 def _set_digest(digest: int, value: SetValue) -> int:
+    """Mix a set into a DEBUG DIGEST. `add` ignores the order of its parts, and `chain` does not."""
     for member in value:
         digest = add(digest, member)
     return digest
@@ -101,11 +102,13 @@ def _stream_digest(digest: int, value: Stream) -> int:
 
 
 def _stream_effort(value: Stream) -> int:
+    """Count the items that saving a stream writes. A snapshot writes a value with many in pieces."""
     of_groups = sum(1 + len(group.pending) + len(group.consumers) for group in value.groups.values())
     return len(value) + of_groups + (0 if value.producers is None else value.producers.tracked)
 
 
 def _stream_allocations(value: Stream, limits: EncodingLimits) -> int:
+    """Estimate how many allocations Redis would free, which decides whether UNLINK counts as lazy."""
     return value.radix_nodes + sum(1 + len(group.pending) for group in value.groups.values())
 
 
