@@ -23,6 +23,7 @@ def take_or_wait(
 ) -> Reply:
     """Call `take` on the first key that exists, or block until one does.
 
+    The server calls `serve` again when a key becomes ready, and NO_REPLY from it keeps the client blocked.
     `destination` is the key that BLMOVE pushes to. Where it cannot block, such a move replies with a null
     string instead of a null array.
     """

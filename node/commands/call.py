@@ -1,4 +1,9 @@
-"""`Call`, the context that every command receives, and `KeyWait`, its request to block."""
+"""`Call`, the context that every command receives, and `KeyWait`, its request to block.
+
+A *turn* is one iteration of the event loop. A *gate* is a check before a command runs, such as for its slot
+or its permissions. *Module data* is what a plug-in stores outside of keys, such as the definitions of search
+indexes. A database that migrates as a whole has its *own*; the others share that of the dataset.
+"""
 
 from __future__ import annotations
 
@@ -127,21 +132,30 @@ class Call:
 
     @property
     def has_slots(self) -> bool:
-        """False on a cluster node that is no primary of any slot, such as a spare or a witness."""
+        """False on a cluster node that owns no slot, such as a replica or an empty node."""
         return True
 
     @property
     def has_databases(self) -> bool:
-        """Whether databases other than 0 may be used. In a cluster, only a single shard has them."""
+        """Whether this client may use databases other than 0.
+
+        In a cluster, that needs `cluster-single-shard`, or the built-in proxy with `cluster-whole-databases`.
+        """
         return True
 
     @property
     def emulates_valkey(self) -> bool:
-        """Whether the options that only Valkey has are accepted. A gate has checked its version."""
+        """Whether the directive `emulate` names Valkey, so that its own options are accepted.
+
+        A gate has already refused those that the emulated version lacks.
+        """
         return False
 
     def may_cross_slots(self, command: str) -> bool:
-        """Whether this command may use keys of other slots. A single shard allows it, and counts the call."""
+        """Whether this command may use keys of other slots.
+
+        A cluster with a single shard allows it, and counts the call under the name `command`.
+        """
         return True
 
     @property
@@ -175,7 +189,7 @@ class Call:
         return self.replays_own_data if self.keyspace.is_replaying else self.db.has_own_data
 
     def check_replicas_keep_own_data(self) -> None:
-        """Raise CommandError if a failover would lose a database's own data. Call it before creating any."""
+        """Raise CommandError if a replica is too old to keep own data. Call it before creating any."""
 
     def propagate_data(self, *args: bytes) -> None:
         """`propagate` a change to module data, with the prefix OWN-DATA if that is the database's own."""
@@ -279,7 +293,11 @@ class Call:
         return wait.no_wait_reply
 
     def hand_out(self, key: bytes, elements: Sequence[bytes], *, left: bool) -> None:
-        """Report elements that have left a list and exist only in the reply, for `at-least-once-pops`."""
+        """Report elements that have left a list and exist only in the reply.
+
+        With `at-least-once-pops`, the server pushes them back if the client may not have received them.
+        `left` says whether they came from the head.
+        """
 
     def hold_import_reply(self) -> None:
         """Delay the reply until the replicas have the write, because a MIGRATE then deletes its own copy."""

@@ -1,4 +1,8 @@
-"""Forms of commands that newer servers send to replicas and the AOF, but that clients cannot use."""
+"""Forms of commands that newer servers send to replicas and the AOF, but that clients cannot use.
+
+The command table applies these rewordings to replayed commands only. Each takes and returns all arguments,
+including the command's name. `LATEST_MS` is the latest expiry that a hash field can have.
+"""
 
 from __future__ import annotations
 

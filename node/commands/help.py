@@ -39,7 +39,7 @@ def _lines(container: str) -> Reply:
 
 
 def spell(argument: Arg) -> str:
-    """An argument as usage lines show it: `[COUNT count]`, `<NX | XX>`, `key [key ...]`."""
+    """An argument as usage lines show it: `[COUNT <count>]`, `<NX | XX>`, `<key> [<key> ...]`."""
     if argument.type == "pure-token":
         text = argument.token or argument.name.upper()
     elif argument.type == "oneof":

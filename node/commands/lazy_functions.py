@@ -30,7 +30,7 @@ class LazyFunction:
 def lazy(module: str, name: str) -> Callable[..., Any]:
     """Name the function of a command or timer without importing it: `command(...)(lazy(module, name))`.
 
-    The command's first call imports the module. A timer without `for_types` rests until something else has
-    imported it.
+    The command's first call imports the module. A timer (`server/config/extensions.py`) that is not declared
+    for certain types of values does not run until something else has imported it.
     """
     return LazyFunction(module, name)

@@ -2,6 +2,8 @@
 
 By default, `since` is a version of Redis, and Valkey has what Redis 7.2 has, because it began as a fork of
 that. `node/server/emulation` derives from these facts what each server refuses.
+
+The directive `emulate` makes a node behave like one version of such a server, and so refuse what that lacks.
 """
 
 from __future__ import annotations

@@ -61,8 +61,9 @@ def command(
     """Declare a command (`GET`) or a subcommand (`CONFIG|GET`, after its `container`).
 
     `arity` counts the name (and the subcommand's name): negative means at least. `acl` names
-    categories beyond those that follow from flags and group. `runs_on` and `merged` tell the proxy on a
-    plain port where to run a command without keys, and how to merge the replies.
+    categories beyond those that follow from flags and group. `runs_on` and `merged` tell the built-in proxy,
+    which serves clients without cluster support, where to run a command without keys, and how to merge the
+    replies. `CommandSpec` explains the other parameters.
     """
 
     def register(handler: H) -> H:
@@ -102,9 +103,9 @@ def command(
 def _default_runs_on(name: str, handler: Handler, flags: Flag, *, is_for_nodes: bool) -> RunsOn | None:
     """Return where the proxy runs a command that does not declare it, or None.
 
-    A command that only nodes send is refused. A subcommand inherits its container's refusal. Any other value
-    is inherited only by a plug-in's command that does not write: a wrong default would give partial answers,
-    so a built-in command must declare its own.
+    A command that only nodes send gets USUAL_PORT, with which the proxy refuses it. A subcommand inherits its
+    container's refusal. Any other value is inherited only by a plug-in's command that does not write: a wrong
+    default would give partial answers, so a built-in command must declare its own.
     """
     if is_for_nodes:
         return RunsOn.USUAL_PORT
@@ -160,7 +161,10 @@ def add(spec: CommandSpec) -> None:
 
 
 def _check_runs_on(spec: CommandSpec) -> None:
-    """Raise ValueError unless `runs_on` fits the command's `merged`, its flags and its origin."""
+    """Raise ValueError unless `runs_on` fits the command's `merged`, its flags and its origin.
+
+    The proxy needs a merge for the replies of several nodes. It may run a write only on one shard or on all.
+    """
     place = spec.runs_on
     if (spec.merged is not None) != (place is not None and place.is_several):
         raise ValueError(f"{spec.name}: declare `merged` if and only if it runs on several nodes")
@@ -212,7 +216,7 @@ def _file_of(module: str) -> str:
 
 
 def with_opt_in_commands() -> dict[bytes, CommandSpec]:
-    """Return the commands of a node that emulates. A plug-in's command keeps its name."""
+    """Return the commands of a node that emulates another server. A plug-in's command keeps its name."""
     return COMMANDS | {name: spec for name, spec in OPT_IN_COMMANDS.items() if name not in COMMANDS}
 
 

@@ -1,4 +1,7 @@
-"""What a command gives to `Call.ask_shards`. `docs/internals/shard-queries.md` has the design."""
+"""What a command gives to `Call.ask_shards`, to run a query such as a search on all shards of a cluster.
+
+`docs/internals/shard-queries.md` has the design.
+"""
 
 from __future__ import annotations
 

@@ -41,7 +41,7 @@ class Flag(IntFlag):
     NO_ASYNC_LOADING = 1 << 17
     NO_MANDATORY_KEYS = 1 << 18
     WRITES_OTHER_KEYS = 1 << 19
-    """It may write keys that it does not name, so it waits while any key is leaving. COMMAND omits this."""
+    """It may write keys that it does not name, so it waits while any key migrates away. COMMAND omits it."""
 
 
 class KeyUse(IntFlag):
@@ -309,7 +309,8 @@ class CommandSpec:
     def needs_whole_database(self) -> bool:
         """Whether one shard's reply would be mistaken for that of a whole sharded database.
 
-        INFO is exempt, because its reply says what it lacks.
+        The proxy's clients may not use such a command, DBSIZE for example, in a script or transaction on one
+        shard. INFO is exempt, because its reply says what it lacks.
         """
         place = self.runs_on
         return place is not None and (place.is_several or place is RunsOn.ONLY_SHARD) and self.name != "INFO"
@@ -417,6 +418,7 @@ class CommandSpec:
 
 
 def _last_position(spec: KeySpec) -> int:
+    """Return a range's last position in the arguments. A negative one counts from their end."""
     return spec.begin + spec.last if spec.last >= 0 else spec.last
 
 
@@ -441,6 +443,7 @@ def counted_keys(use: KeyUse, *, count_at: int) -> KeySpec:
 
 
 def key_arg(name: str = "key", *, spec: int = 0, multiple: bool = False, optional: bool = False) -> Arg:
+    """A key as COMMAND DOCS shows it. `spec` is the index of its key specification in the declaration."""
     return Arg(name, "key", key_spec=spec, multiple=multiple, optional=optional)
 
 

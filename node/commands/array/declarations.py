@@ -30,7 +30,10 @@ def _declare(
     module: str = _ELEMENTS,
     change: KeyUse = KeyUse.UPDATE,
 ) -> None:
-    """Declare a command on one array. Its handler has the same name in `module`, in lower case."""
+    """Declare a command on one array. Its handler has the same name in `module`, in lower case.
+
+    `change` says in the key specification whether a write updates or deletes.
+    """
     command(
         name,
         arity=arity,

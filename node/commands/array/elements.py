@@ -1,5 +1,10 @@
 # cython: annotation_typing=False, binding=True
-"""The commands that read and write an array by index, or at its cursor."""
+"""The commands that read and write an array by index, or at its cursor.
+
+An array (Redis 8.8) is a sparse map from indexes to strings. `len` counts its elements, and `span` is its
+highest index plus one. Its *cursor* is where ARINSERT and ARRING write next. `declarations.py` declares each
+handler as the command of the same name.
+"""
 
 from collections.abc import Sequence
 from typing import cast
@@ -161,17 +166,19 @@ def _delete(call: Call, key: bytes, starts: list[int], ends: list[int], event: s
 
 
 def arnext(call: Call, key: bytes) -> Reply:
+    """Return the cursor, or null if it has passed the highest possible index."""
     cursor = read_array(call, key).cursor
     return None if cursor > MAX_INDEX else index_reply(cursor)
 
 
 def arseek(call: Call, key: bytes, index: bytes) -> Reply:
+    """Move the cursor. Returns 1, or 0 if the key is missing."""
     cursor = parse_index(index, MAX_INDEX + 1)
     value = call.db.change_as(key, ArrayValue)
     if value is None:
         return 0
     value.cursor = cursor
-    call.db.changed_in_place(key, "arseek")
+    call.db.changed_in_place(key, "arseek")  # the memory use is the same
     return 1
 
 
@@ -180,6 +187,7 @@ def arinsert(call: Call, key: bytes, *texts: bytes) -> Reply:
     value = _writable(call, key)
     last = value.cursor + len(texts) - 1
     if last > MAX_INDEX:
+        # A conflict is due to the stored data, not the command, so it does not stop an AOF's load.
         raise CommandError("ERR insert index overflow", is_conflict=True)
     _put_from(value, value.cursor, texts)
     value.cursor = last + 1

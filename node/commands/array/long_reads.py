@@ -1,4 +1,7 @@
-"""Runs the steps of ARGREP and AROP, and collects long replies."""
+"""Runs the steps of ARGREP and AROP, and collects long replies.
+
+The steps of a read are a generator that yields where other clients may run, and returns the reply.
+"""
 
 from __future__ import annotations
 

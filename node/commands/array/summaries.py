@@ -1,4 +1,8 @@
-"""AROP and ARINFO."""
+"""AROP and ARINFO.
+
+An array is stored in *slices* of adjacent elements, and `runs` yields the indexes and values of each. With
+`is_frozen`, later writes do not show, so AROP may yield to other clients whenever `budget.spend` says so.
+"""
 
 from __future__ import annotations
 

@@ -32,8 +32,10 @@ FLUSH_HISTORY = (("4.0.0", "Accepts `ASYNC`."), ("6.2.0", "Accepts `SYNC`."))
 def flushdb(call: Call, *mode: bytes) -> Reply:
     require_flush_mode(mode)
     _count_flushed(call, mode, call.db.flush(lazily=_is_async(call, mode)))
+    # The data that plug-ins keep for the whole dataset, such as search indexes, follows database 0.
     if call.db.index == 0:
         _tell_plug_ins(call)
+    # It is propagated even if the database was empty, because a replica's may not be.
     call.propagate(b"FLUSHDB", *mode)
     return OK
 
@@ -69,6 +71,7 @@ def _tell_plug_ins(call: Call) -> None:
 
 
 def _is_async(call: Call, mode: tuple[bytes, ...]) -> bool:
+    """Whether to free the keys in the background. Without a mode, `lazyfree-lazy-user-flush` decides."""
     return mode[0].upper() == b"ASYNC" if mode else call.keyspace.flushes_lazily
 
 
@@ -96,7 +99,7 @@ def require_flush_mode(mode: tuple[bytes, ...]) -> None:
     runs_on=RunsOn.ANY_SHARD,
 )
 def swapdb(call: Call, index1: bytes, index2: bytes) -> Reply:
-    if not call.has_databases:
+    if not call.has_databases:  # false in a cluster, unless this client may use SELECT
         raise CommandError("ERR SWAPDB is not allowed in cluster mode")
     first = parse_int32(index1, "ERR invalid first DB index")
     second = parse_int32(index2, "ERR invalid second DB index")

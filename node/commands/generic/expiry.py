@@ -97,7 +97,7 @@ def _expire_at(call: Call, key: bytes, at_ms: int, conditions: Set[bytes]) -> Re
     keyspace = call.keyspace
     if db.touch(key) is None or (conditions and not _allowed(db.expiry(key), at_ms, conditions)):
         return 0
-    if at_ms <= keyspace.now_ms and has_passed(call, at_ms):
+    if at_ms <= keyspace.now_ms and has_passed(call, at_ms):  # the first test spares most commands a call
         db.delete(key)
         db.changed(key, "del")
         call.propagate(b"DEL", key)
@@ -110,7 +110,10 @@ def _expire_at(call: Call, key: bytes, at_ms: int, conditions: Set[bytes]) -> Re
 
 
 def has_passed(call: Call, at_ms: int) -> bool:
-    """Whether a new expiry is in the past and the key should be deleted. Only a primary decides that."""
+    """Whether a new expiry is in the past and the key should be deleted. Only a primary decides that.
+
+    On a replica, and for a replayed command, this is false: the expiry is stored like any other.
+    """
     return at_ms <= call.now_ms and call.keyspace.deletes_expired
 
 

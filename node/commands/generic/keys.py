@@ -1,4 +1,8 @@
-"""DEL, UNLINK, EXISTS, TOUCH, TYPE, RENAME, RENAMENX, COPY and MOVE."""
+"""DEL, UNLINK, EXISTS, TOUCH, TYPE, RENAME, RENAMENX, COPY and MOVE.
+
+`changed` counts a write and emits its keyspace event. `announce` emits a second event of the same write. An
+error with `is_conflict` is due to the stored data, and does not stop an AOF's load.
+"""
 
 from __future__ import annotations
 
@@ -37,6 +41,7 @@ def del_(call: Call, *keys: bytes) -> Reply:
     db = call.db
     deleted = 0
     for key in keys:
+        # `delete` skips an expired key. One that is still stored, as on a writable replica, must go too.
         if db.delete(key) or db.delete_hidden(key):
             db.changed(key, "del")
             deleted += 1
@@ -59,6 +64,7 @@ def unlink(call: Call, *keys: bytes) -> Reply:
     deleted = 0
     for key in keys:
         value = call.db.peek(key)
+        # Only for `lazyfreed_objects` in INFO: count the values that Redis would free in the background.
         if value is not None and counts_as_lazy(value, call.encoding_limits):
             call.keyspace.lazily_freed += 1
         if call.db.delete(key) or call.db.delete_hidden(key):
@@ -164,6 +170,7 @@ def renamenx(call: Call, key: bytes, new_key: bytes) -> Reply:
 def _rename(db: Database, key: bytes, new_key: bytes, value: Value) -> None:
     """Move a value and its expiry to a new name, replacing any key there."""
     if isinstance(value, ModuleValue):
+        # The value may update other keys that refer to it, as a time series does for its rules.
         value.renaming(db, key, new_key)
         value = cast(Value, db.stored(key))  # a change during a snapshot makes a copy
     expiry = db.expiry(key)

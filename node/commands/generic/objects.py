@@ -91,7 +91,7 @@ def object_refcount(call: Call, key: bytes) -> Reply:
 def object_idletime(call: Call, key: bytes) -> Reply:
     if call.db.peek(key) is None:
         return None
-    if frequency(call.db, key) is not None:
+    if frequency(call.db, key) is not None:  # there is a counter only under an LFU policy
         raise CommandError(NO_LRU)
     return idle_seconds(call.db, key)
 
@@ -133,6 +133,7 @@ def object_freq(call: Call, key: bytes) -> Reply:
     tips=NONDETERMINISTIC,
 )
 def dump(call: Call, key: bytes) -> Reply:
+    """Return the payload. One that is slow to encode is built in steps, between other clients' commands."""
     value = call.db.read(key)
     if value is None:
         return None
@@ -193,7 +194,7 @@ def require_room(call: Call, values: dict[bytes, Value], sent_bytes: int) -> Non
 def _prepare_restore(
     call: Call, key: bytes, ttl: bytes, payload: bytes, args: tuple[bytes, ...]
 ) -> Preparation:
-    """Decode a payload in steps, and return the function that completes the RESTORE.
+    """Decode a payload between other clients' commands, and return the function that ends the RESTORE.
 
     The restores of one key wait in a queue and end in their order, because a client that has timed out may
     be sending a newer value.
@@ -239,7 +240,7 @@ def _restore(
         try:
             value = dump_payload.restore(payload, trusted=call.keyspace.trusts_payloads)
         except MemoryError:  # a payload can be far smaller than its value, and nothing has changed yet
-            if call.is_replaying:
+            if call.is_replaying:  # a replica must not skip the write
                 raise
             raise CommandError(dump_payload.NO_MEMORY) from None
     expiry = min(ttl_ms + (0 if options.absolute else call.now_ms), INT64_MAX) if ttl_ms else None
@@ -256,7 +257,8 @@ def _restore(
         set_frequency(db, key, options.frequency)
     db.changed(key, "restore")
     call.keyspace.observers.report(db, key, Change.RESTORED)
-    # Replicas get a checksum and an absolute expiry. For field expiries, they may get plain commands.
+    # Replicas get a checksum and an absolute expiry. A hash with field expiries goes as plain commands if a
+    # receiver may be unable to read its payload.
     portable = dump_payload.with_checksum(payload)
     if call.keyspace.restores_as_commands and dump_payload.has_deadlines(value):
         for argv in restoring(key, value, expiry):
@@ -283,6 +285,7 @@ def _restore(
     internal=True,
 )
 def restore_asking(call: Call, key: bytes, ttl: bytes, payload: bytes, *args: bytes) -> Reply:
+    """Run RESTORE for MIGRATE. The reply waits for the replicas, since the source then deletes its copy."""
     call.hold_import_reply()
     return restore(call, key, ttl, payload, *args)
 

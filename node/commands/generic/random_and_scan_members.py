@@ -1,4 +1,8 @@
-"""SRANDMEMBER, HRANDFIELD and ZRANDMEMBER; SSCAN, HSCAN and ZSCAN."""
+"""SRANDMEMBER, HRANDFIELD and ZRANDMEMBER; SSCAN, HSCAN and ZSCAN.
+
+A hash that still stores expired fields, as on a replica, is read through `LiveFields`, a view that hides
+them. With `deletes_all`, a primary deletes them all first, and so needs no view.
+"""
 
 from __future__ import annotations
 

@@ -164,6 +164,7 @@ def _parse(call: Call, args: tuple[bytes, ...], *, may_store: bool) -> _SortOpti
 def _check_pattern(option: str, pattern: bytes, call: Call, key: bytes, may_read_every_key: bool) -> None:
     """Reject a pattern whose keys may be on another node or forbidden to this client."""
     may_be_elsewhere = call.is_clustered and pattern != THE_ELEMENT and pattern_slot(pattern) != key_slot(key)
+    # A node that has all keys of the database, as in a cluster of one shard, allows any pattern.
     if may_be_elsewhere and not call.may_cross_slots("sort"):
         raise CommandError(
             f"ERR {option} option of SORT denied in Cluster mode when keys formed by the pattern may be in"
@@ -221,7 +222,7 @@ def _sort(call: Call, elements: list[bytes], request: _SortOptions) -> None:
     """Sort by the elements or their BY weights. The elements' bytes break ties between numbers."""
     descending = request.descending
     if request.by is None and request.alpha:
-        long_calls.sort(elements, reverse=descending)
+        long_calls.sort(elements, reverse=descending)  # like `list.sort`, but lets other threads run
     elif request.by is None and _are_plain_integers(elements):
         long_calls.sort(elements, key=float, reverse=descending)
     elif request.by is not None and request.alpha:
@@ -297,6 +298,7 @@ def _look_up(call: Call, patterns: list[bytes], elements: list[bytes]) -> list[b
 
 
 def _string(value: Value) -> bytes | None:
+    """Return a string that is stored as a `bytearray`, or None for a value of another type."""
     return bytes(value) if isinstance(value, bytearray) else None
 
 

@@ -9,7 +9,11 @@ from shoal.node.dataset.observers import Change
 
 
 def fields_changed(call: Call, key: bytes, event: str, fields: Sequence[bytes], count: int = 1) -> None:
-    """Record `count` changes to a hash, and tell the observers which fields they concern."""
+    """Record `count` changes to a hash, and tell the observers which fields they concern.
+
+    `event` is the keyspace event. Observers (`dataset/observers.py`) subscribe to changes of keys, and
+    `writes` is empty if none wants writes.
+    """
     call.db.changed(key, event, count)
     if (observers := call.keyspace.observers).writes and fields:
         observers.report(call.db, key, Change.FIELDS_WRITTEN, event, fields)

@@ -1,4 +1,8 @@
-"""Field expiry: HEXPIRE, HTTL, their variants, and HPERSIST."""
+"""Field expiry: HEXPIRE, HTTL, their variants, and HPERSIST.
+
+On a primary, `change_hash` deletes any expired fields among the given words before a write. Passing all
+arguments is harmless. `expiring` converts a hash in place to the class that has `expiries`.
+"""
 
 from __future__ import annotations
 
@@ -119,7 +123,7 @@ def _expire_fields(
         return [NO_FIELD] * len(fields)
     replies: list[Reply] = []
     done: list[bytes] = []
-    is_expired = has_passed(call, at_ms)
+    is_expired = has_passed(call, at_ms)  # false on a replica, which leaves deletions to its primary
     for field in fields:
         if field not in value:
             replies.append(NO_FIELD)
@@ -190,7 +194,7 @@ def expiries_changed(
     call: Call, key: bytes, value: HashValue, event: str, count: int, fields: Sequence[bytes] = ()
 ) -> None:
     """Record that the expiry of these fields was set or removed, as `count` changes."""
-    watch_fields(call.db, key, value)
+    watch_fields(call.db, key, value)  # so that active expiry finds the hash
     fields_changed(call, key, event, fields, count)
 
 

@@ -1,4 +1,9 @@
-"""HSET, HGET, HDEL, HINCRBY and the other commands on hash fields and their values."""
+"""HSET, HGET, HDEL, HINCRBY and the other commands on hash fields and their values.
+
+`change_hash` is given the fields that a write uses, and on a primary first deletes those that have expired.
+Reads hide or delete expired fields too. `put` clears a field's TTL, and `replace` keeps it. An error with
+`is_conflict` is due to the stored value, and does not stop an AOF's load.
+"""
 
 from __future__ import annotations
 
@@ -115,7 +120,7 @@ def hdel(call: Call, key: bytes, *fields: bytes) -> Reply:
     value = call.db.change_hash(key, fields)
     if value is None:
         return 0
-    # A packed hash can change its class on the way, so `discard` is looked up each time.
+    # A small hash can change its class in place on the way, so `discard` is looked up each time.
     removed = [field for field in fields if value.discard(field)]
     if removed:
         fields_changed(call, key, "hdel", removed, len(removed))
@@ -286,7 +291,7 @@ def hvals(call: Call, key: bytes) -> Reply:
     arguments=(key_arg(),),
 )
 def hlen(call: Call, key: bytes) -> Reply:
-    value = call.db.read_fields(key, deletes_all=True)
+    value = call.db.read_fields(key, deletes_all=True)  # a primary deletes all expired fields first
     return 0 if value is None else len(value)
 
 

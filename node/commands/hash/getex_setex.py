@@ -1,4 +1,8 @@
-"""HGETEX, HGETDEL and HSETEX."""
+"""HGETEX, HGETDEL and HSETEX.
+
+On a primary, `change_hash` first deletes any expired fields among the arguments. `has_passed` too is true
+only there: a replica stores an expiry in the past, and waits for the HDEL.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""BLPOP, BRPOP, BLMPOP, BLMOVE and BRPOPLPUSH."""
+"""BLPOP, BRPOP, BLMPOP, BLMOVE and BRPOPLPUSH.
+
+`take_or_wait` calls a command's `take` on the first list that exists, at once or after the client has
+blocked. `take` propagates the non-blocking form, so that replicas never wait.
+"""
 
 from __future__ import annotations
 

@@ -78,7 +78,7 @@ def ltrim(call: Call, key: bytes, start: bytes, stop: bytes) -> Reply:
         last = size - 1
     value.trim(first, last)
     if value.size == size:
-        call.db.announce(key, "ltrim")  # as in Redis, although nothing is propagated
+        call.db.announce(key, "ltrim")  # emits the event as in Redis, although nothing is propagated
     else:
         call.db.changed(key, "ltrim", size - value.size)
         call.db.delete_if_empty(key, value)
@@ -129,6 +129,7 @@ def lindex(call: Call, key: bytes, index: bytes) -> Reply:
 def lset(call: Call, key: bytes, index: bytes, element: bytes) -> Reply:
     value = call.db.change_as(key, ListValue)
     if value is None:
+        # A conflict is due to the stored data, not the command, so it does not stop an AOF's load.
         raise CommandError("ERR no such key", is_conflict=True)
     position = require_integer(index)
     if position < 0:
@@ -211,6 +212,7 @@ def lpos(call: Call, key: bytes, element: bytes, *options: bytes) -> Reply:
     value = call.db.read_as(key, ListValue)
     if value is None:
         return None if count is None else []
+    # With a negative rank, these positions count from the tail.
     matches = value.places_of(element, from_tail=rank < 0, most=max_length or len(value))
     wanted = 1 if count is None else (count or len(value))
     skipped = min(abs(rank) - 1, len(value))

@@ -188,7 +188,10 @@ def pop_elements(call: Call, key: bytes, value: ListValue, count: int, *, left: 
 
 
 def _popped(call: Call, key: bytes, value: ListValue, elements: Sequence[bytes], *, left: bool) -> None:
-    """Record a pop: report the elements for `at-least-once-pops`, and delete the list if it is empty."""
+    """Record a pop, and delete the list if it is empty.
+
+    With `at-least-once-pops`, `hand_out` lets the server push the elements back if their reply is lost.
+    """
     call.hand_out(key, elements, left=left)
     call.db.changed(key, "lpop" if left else "rpop", len(elements))
     if not value.size:
@@ -278,6 +281,6 @@ def move_element(
     else:
         pushed_to.push_right((element,))
     call.db.changed(destination, "lpush" if to_left else "rpush")
-    call.db.announce(source, "lpop" if from_left else "rpop")
+    call.db.announce(source, "lpop" if from_left else "rpop")  # only the event: the move counts as one change
     call.db.delete_if_empty(source, popped_from)
     return element

@@ -153,7 +153,7 @@ def stored_union(sets: Sequence[SetValue]) -> SetValue:
     result = largest.copied()
     for other in sets:
         if other is not largest:
-            result.put_all(zip(other, repeat(0)))
+            result.put_all(zip(other, repeat(0)))  # a set is a table whose values are all 0
     return result
 
 
@@ -183,7 +183,7 @@ def iter_difference(sets: Sequence[SetValue]) -> Iterator[bytes]:
     """
     first, *others = sets
     if not (IS_COMPILED and 0 < len(first) * len(others) <= 2 * sum(map(len, sets))):
-        return in_parts(difference(sets))
+        return in_parts(difference(sets))  # in batches, so that the heartbeat thread can run
     left = first.keys_not_in(others[0])
     for other in others[1:]:
         left = iter([member for member in left if member not in other])

@@ -1,4 +1,7 @@
-"""SADD, SREM, SMOVE, SPOP, SMEMBERS, SISMEMBER, SMISMEMBER and SCARD."""
+"""SADD, SREM, SMOVE, SPOP, SMEMBERS, SISMEMBER, SMISMEMBER and SCARD.
+
+A set is a table whose values are all 0, so `put(member, 0)` adds a member and returns whether it is new.
+"""
 
 from __future__ import annotations
 
@@ -80,7 +83,7 @@ def srem(call: Call, key: bytes, *members: bytes) -> Reply:
 def smove(call: Call, source: bytes, destination: bytes, member: bytes) -> Reply:
     taken_from = call.db.change_as(source, SetValue)
     if taken_from is None:
-        call.db.touch(destination)
+        call.db.touch(destination)  # Redis looks up both keys first, which counts as an access
         return 0
     put_into = call.db.change_as(destination, SetValue)
     if taken_from is put_into:

@@ -123,6 +123,7 @@ _SCORED = frozenset({b"WITHSCORES"})
 
 
 def _reply(scores: dict[bytes, float], with_scores: bool) -> Reply:
+    """Return the members in the order of a sorted set, with their scores if asked."""
     members, numbers = SortedSet.in_order(scores)
     return PairList(members, numbers) if with_scores else members
 
@@ -201,7 +202,7 @@ def _store(call: Call, key: bytes, result: SortedSet, request: Combination, even
 
     With AGGREGATE COUNT, replicas get the result as ZADDs, because servers before Redis 8.8 lack that option.
     """
-    result = as_stored(call, result)
+    result = as_stored(call, result)  # in a small set, -0 becomes 0, as in a listpack
     if request.aggregate == COUNT and call.keyspace.is_propagating:
         call.propagate(b"DEL", key)
         words = (word for score, member in result for word in (format_float(score), member))

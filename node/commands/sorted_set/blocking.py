@@ -1,4 +1,7 @@
-"""BZPOPMIN, BZPOPMAX and BZMPOP."""
+"""BZPOPMIN, BZPOPMAX and BZMPOP.
+
+`take_or_wait` calls a command's `take` on the first sorted set that exists, now or after a wait.
+"""
 
 from __future__ import annotations
 

@@ -29,7 +29,10 @@ _LOWER_CASE_UNITS = (b"m", b"km", b"ft", b"mi")
 
 
 def upper_case_unit(locate: Callable[[Sequence[bytes]], Sequence[bytes]]) -> Form:
-    """Declare that Redis 6.2 takes units only in lower case. `locate` picks them among the arguments."""
+    """Declare that Redis 6.2 takes units only in lower case. `locate` picks them among the arguments.
+
+    A node that emulates that version calls `find`, and refuses the command if it returns a unit.
+    """
 
     def find(arguments: Sequence[bytes]) -> bytes | None:
         units = (unit for unit in locate(arguments) if unit.lower() in _LOWER_CASE_UNITS)
@@ -108,7 +111,7 @@ def geoadd(call: Call, key: bytes, *args: bytes) -> Reply:
         pairs += (b"%d" % score_of(parse_place(triples[at], triples[at + 1])), triples[at + 2])
     changes = call.keyspace.changes
     reply = zadd(call, key, *options, *pairs)
-    if call.keyspace.changes != changes:
+    if call.keyspace.changes != changes:  # `propagate` would also send a ZADD that changed nothing
         call.propagate(b"ZADD", key, *options, *pairs)
     return reply
 

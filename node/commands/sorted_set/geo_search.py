@@ -89,7 +89,10 @@ _STORE_OPTIONS = (
 
 
 def _units_of_shapes(arguments: Sequence[bytes]) -> list[bytes]:
-    """Return the words that stand where BYRADIUS and BYBOX have their unit."""
+    """Return the words that stand where BYRADIUS and BYBOX have their unit.
+
+    A node that emulates Redis 6.2 refuses a unit in upper case.
+    """
     keywords = [word.upper() for word in arguments]
     after_radius = [unit for word, unit in zip(keywords, arguments[2:], strict=False) if word == b"BYRADIUS"]
     after_box = [unit for word, unit in zip(keywords, arguments[3:], strict=False) if word == b"BYBOX"]
@@ -449,6 +452,7 @@ def _check(search: Search) -> None:
 def _place_of_member(value: SortedSet, member: bytes) -> Place:
     score = value.scores.get(member)
     if score is None:
+        # A conflict is due to the stored data, not the command, so it does not stop an AOF's load.
         raise CommandError("ERR could not decode requested zset member", is_conflict=True)
     return place_of(score)
 
@@ -473,7 +477,10 @@ def _find_matches(search: Search, value: SortedSet) -> list[Found]:
 
 
 def _inside(search: Search, value: SortedSet, limit: int) -> list[Found]:
-    """The members inside the area, cell by cell. A `limit` of 0 means all."""
+    """The members inside the area, cell by cell. A `limit` of 0 means all.
+
+    A score is a geohash, so each cell that may overlap the area is one range of scores.
+    """
     found: list[Found] = []
     shape = search.polygon or search.area.shape()
     for first, stop in shape.score_ranges():

@@ -1,4 +1,9 @@
-"""ZADD, ZINCRBY, ZREM, ZCARD, ZSCORE, ZMSCORE, ZRANK and ZREVRANK."""
+"""ZADD, ZINCRBY, ZREM, ZCARD, ZSCORE, ZMSCORE, ZRANK and ZREVRANK.
+
+`SortedSet.add` returns True for a new member, False for a changed score and None for no change. `stored_zero`
+drops the sign of -0 where a listpack would. An error with `is_conflict` is due to the stored score, and does
+not stop an AOF's load.
+"""
 
 from __future__ import annotations
 
@@ -57,7 +62,6 @@ def zadd(call: Call, key: bytes, first: bytes, second: bytes, *more: bytes) -> R
     if value is None:
         value = SortedSet()
         db.set(key, value)
-    # A score of -0 loses its sign in a small set. `add` returns None if the score is unchanged.
     is_new = value.add(second, score or stored_zero(call, value, second, score))
     if is_new is None:
         return 0

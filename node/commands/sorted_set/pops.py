@@ -53,6 +53,7 @@ def zpopmax(call: Call, key: bytes, *count: bytes) -> Reply:
 
 
 def _pop_one(call: Call, key: bytes, highest: bool) -> Reply:
+    """Run ZPOPMIN, or with `highest` ZPOPMAX, without a count. The reply is the member and its score."""
     db = call.db
     value = db.change_as(key, SortedSet)
     if value is None:

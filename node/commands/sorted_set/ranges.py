@@ -219,4 +219,5 @@ def zrangestore(
     query = parse_query(start, stop, options, storing=True)
     value = call.db.read_as(source, SortedSet)
     chosen = SortedSet() if value is None else value.part(query.select(value))
+    # `as_stored` turns -0 into 0 in a small set, as a listpack does.
     return store_result(call, destination, as_stored(call, chosen), "zrangestore")

@@ -1,4 +1,9 @@
-"""The id and trim options of XADD and XTRIM, and the form in which they are propagated."""
+"""The id and trim options of XADD and XTRIM, and the form in which they are propagated.
+
+An id is one integer: the milliseconds above a 64-bit sequence number. A `policy` is KEEPREF, DELREF or ACKED,
+and says what a trim does about the pending entries of groups. A `producer` and a `message` are the `pid` and
+the `iid` of an idempotent XADD.
+"""
 
 from __future__ import annotations
 
@@ -36,7 +41,7 @@ class NewId(NamedTuple):
 
     def following(self, last_id: int, now_ms: int) -> int:
         """Fill in the missing parts. Raises CommandError unless the id is greater than `last_id`."""
-        automatic, _ = next_id(last_id, now_ms)
+        automatic, _ = next_id(last_id, now_ms)  # for any id, this raises if the stream has used the last one
         if self.milliseconds is None:
             return automatic
         if self.sequence is not None:
@@ -46,6 +51,7 @@ class NewId(NamedTuple):
         else:
             new_id = make_id(self.milliseconds, 0)
         if new_id <= last_id:
+            # A conflict is due to the stored data, not the command, so it does not stop an AOF's load.
             raise CommandError(_TOO_SMALL, is_conflict=True)
         return new_id
 

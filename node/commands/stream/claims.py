@@ -1,4 +1,9 @@
-"""XCLAIM and XAUTOCLAIM, which transfer pending entries to another consumer."""
+"""XCLAIM and XAUTOCLAIM, which transfer pending entries to another consumer.
+
+A claim depends on the time, so replicas get each entry's resulting state instead of the command
+(`deliveries.py`). `changed_unwatched` records a write that does not trigger WATCH. A *released* entry is one
+that XNACK has left pending without a consumer.
+"""
 
 from __future__ import annotations
 
@@ -65,7 +70,8 @@ class _Claim:
     def restore_idle_time(self) -> None:
         """Backdate the consumer to the claim's TIME, and propagate that.
 
-        An XCLAIM of the id 0-0 restores a consumer's idle time. See `persistence/stream_commands.py`.
+        No command has an option for a consumer's idle time. So a stream that is rebuilt from commands, by
+        `persistence/stream_commands.py`, uses an XCLAIM of the id 0-0 for that.
         """
         self.consumer.seen_ms = self.consumer.active_ms = self.delivered_ms
         self.call.db.changed_unwatched(self.key)

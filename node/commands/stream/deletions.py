@@ -1,4 +1,8 @@
-"""XDELEX and XACKDEL: deleting entries with regard to the consumer groups of their stream."""
+"""XDELEX and XACKDEL: deleting entries with regard to the consumer groups of their stream.
+
+KEEPREF leaves a deleted entry in the pending entries lists, and DELREF removes it from those of all groups.
+ACKED deletes only what all groups have read and acknowledged. Replicas get a plain XACK and XDEL.
+"""
 
 from __future__ import annotations
 

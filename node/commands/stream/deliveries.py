@@ -2,6 +2,9 @@
 
 A delivery depends on the time and on existing data, so its result is propagated instead of the command. Each
 entry becomes an XCLAIM FORCE with the delivery time, the delivery count and the group's last id.
+
+`changed_unwatched` records a write without triggering WATCH or waking blocked clients. A group
+`is_read_by_delivery` once an XREADGROUP with CLAIM has used it.
 """
 
 from __future__ import annotations

@@ -1,4 +1,8 @@
-"""XADD, XLEN, XDEL, XTRIM and XSETID."""
+"""XADD, XLEN, XDEL, XTRIM and XSETID.
+
+A stream keeps its entries in *nodes*, the listpacks of Redis. An error with `is_conflict` is due to the
+stored data, and does not stop an AOF's load.
+"""
 
 from __future__ import annotations
 
@@ -29,7 +33,10 @@ _ZERO = NewId(0, 0)
 
 
 def _find_partial_id(arguments: Sequence[bytes]) -> bytes | None:
-    """Return the ID if it leaves only the sequence number open. It follows the options of Redis 6.2."""
+    """Return the ID if it leaves only the sequence number open. It follows the options of Redis 6.2.
+
+    A node that emulates that version refuses such an ID.
+    """
     words = iter(arguments[1:])
     for word in words:
         if word.upper() in (b"MAXLEN", b"MINID", b"LIMIT"):
@@ -110,9 +117,11 @@ def _add_with_options(call: Call, key: bytes, args: tuple[bytes, ...]) -> Reply:
     stream = call.db.change_as(key, Stream)
     if stream is None and not options.create:
         return None
+    # The idempotent ID: IDMP gives it, and IDMPAUTO derives it from the fields. Without either, it is empty.
     message = options.producer and (options.message or producers_of(call, stream).message_of(pairs))
     if message and given == AUTOMATIC:
         earlier = None if stream is None else repeat(call, key, stream, options.producer, message)
+        # Redis propagates the ID `*` only for a duplicate, so a replay adds nothing.
         if earlier is not None or call.is_replaying:
             return earlier
     entry_id = given.following(0 if stream is None else stream.last_id, call.now_ms)
@@ -261,7 +270,7 @@ def xsetid(call: Call, key: bytes, last_id: bytes, *args: bytes) -> Reply:
     if entries_added is not None:
         stream.entries_added = entries_added
     stream.max_deleted_id = max_deleted_id or stream.max_deleted_id
-    call.db.changed_unwatched(key, "xsetid")
+    call.db.changed_unwatched(key, "xsetid")  # it does not trigger WATCH
     return OK
 
 

@@ -1,4 +1,8 @@
-"""XREADGROUP on one stream: the consumer's pending entries, idle entries to claim, and new entries."""
+"""XREADGROUP on one stream: the consumer's pending entries, idle entries to claim, and new entries.
+
+Replicas get the resulting state instead of the command: an XCLAIM for each new or claimed entry, and an
+XGROUP SETID for the group's position (`deliveries.py`).
+"""
 
 from __future__ import annotations
 
@@ -99,7 +103,7 @@ class GroupRead:
         """Deliver the consumer's pending entries after an id again; a deleted entry has null for fields."""
         call = self._call
         consumer = self._consumer
-        call.db.changed_unwatched(self._key)
+        call.db.changed_unwatched(self._key)  # counts as a write, but does not trigger WATCH
         found: list[Reply] = []
         for entry_id in list(islice(consumer.pending.irange(minimum=after + 1), self._request.count)):
             entry = self._stream.get(entry_id)

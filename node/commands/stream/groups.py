@@ -1,4 +1,8 @@
-"""XGROUP, which manages consumer groups and their consumers."""
+"""XGROUP, which manages consumer groups and their consumers.
+
+`changed_unwatched` records a write that does not trigger WATCH. An error with `is_conflict` is due to the
+stored data, and does not stop an AOF's load. `is_replaying` is set for a command from the primary or the AOF.
+"""
 
 from __future__ import annotations
 

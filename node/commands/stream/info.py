@@ -78,7 +78,10 @@ def xinfo_stream(call: Call, key: bytes, *args: bytes) -> Reply:
 
 
 def _producer_fields(call: Call, stream: Stream) -> dict[bytes, Reply]:
-    """Return the fields of XINFO STREAM on idempotent producers."""
+    """Return the fields of XINFO STREAM on idempotent producers, which use XADD with IDMP or IDMPAUTO.
+
+    A stream that has had none reports the configured limits, and zeros.
+    """
     producers = producers_of(call, stream)
     return {
         b"idmp-duration": producers.duration,

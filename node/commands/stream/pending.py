@@ -35,7 +35,7 @@ def xack(call: Call, key: bytes, name: bytes, *ids: bytes) -> Reply:
         return 0
     acknowledged = sum([group.forget(entry_id) for entry_id in [parse_strict_id(text) for text in ids]])
     if acknowledged:
-        call.db.changed_unwatched(key, elements=acknowledged)
+        call.db.changed_unwatched(key, elements=acknowledged)  # propagated, but WATCH ignores it
     return acknowledged
 
 

@@ -5,6 +5,10 @@ The rule: only a primary decides. It propagates a plain XADD and an XIDMPRECORD,
 without messages gets an XCFGSET too, because the replica's directives may differ.
 
 Redis propagates the option instead: with the id if it added an entry, and with `*` if it found a duplicate.
+
+A producer is the `pid` of XADD, and a *message* is its `iid`, by which a retry is recognized.
+`changed_unwatched` records a write that does not trigger WATCH. `list_stream` schedules the expiry of a
+stream's messages.
 """
 
 from __future__ import annotations
@@ -78,6 +82,7 @@ def _propagate_limits(call: Call, key: bytes, producers: Producers) -> None:
 def _existing_stream(call: Call, key: bytes) -> Stream:
     stream = call.db.change_as(key, Stream)
     if stream is None:
+        # A conflict is due to the stored data, not the command, so it does not stop an AOF's load.
         raise CommandError("ERR no such key", is_conflict=True)
     return stream
 
@@ -101,7 +106,7 @@ def xidmprecord(call: Call, key: bytes, name: bytes, message: bytes, text: bytes
     stream = _existing_stream(call, key)
     if not (call.is_replaying or stream.has(entry_id)):
         raise CommandError("ERR No such message in stream")
-    known = producers_of(call, stream).find(name, message, 0)
+    known = producers_of(call, stream).find(name, message, 0)  # at time 0, no message has expired
     if known == entry_id:
         if call.is_replaying:
             repeat(call, key, stream, name, message)

@@ -41,7 +41,10 @@ class ReadRequest:
 
 
 def find_block_option(words: Sequence[bytes]) -> bytes | None:
-    """Return the keyword BLOCK if it is among the options. A group or a key may have that name too."""
+    """Return the keyword BLOCK if it is among the options. A group or a key may have that name too.
+
+    A node that emulates an older server refuses BLOCK in a script.
+    """
     position = 0
     while position < len(words) and (option := words[position].upper()) in _OPERANDS:
         if option == b"BLOCK":

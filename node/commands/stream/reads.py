@@ -37,7 +37,10 @@ _BLOCK_IN_SCRIPT = Form(
 
 
 def _find_last_entry_id(arguments: Sequence[bytes]) -> bytes | None:
-    """Return `+` if it is among the IDs, which are the second half of what follows STREAMS."""
+    """Return `+` if it is among the IDs, which are the second half of what follows STREAMS.
+
+    A node that emulates a server without that ID refuses the command.
+    """
     words = [word.upper() for word in arguments]
     streams = words[words.index(b"STREAMS") + 1 :] if b"STREAMS" in words else []
     return b"+" if b"+" in streams[len(streams) // 2 :] else None
@@ -83,9 +86,11 @@ def xread(call: Call, *args: bytes) -> Reply:
     permission_of="xread",
 )
 def plain_xread(call: Call, *args: bytes) -> Reply:
-    """Run XREAD for the proxy on a plain port, without blocking. Without entries, return the resolved ids.
+    """Run XREAD without blocking. Without entries, return the resolved ids, separated by spaces.
 
-    The timeout only limits how long an outage may hold the command.
+    The proxy for clients without cluster support sends this first, and then blocks with those ids. If it
+    repeated `$` or `+` after a failover, it would skip the entries added in between. The timeout only limits
+    how long an outage may hold the command.
     """
     request = parse_read(args, "XREAD", call.now_ms)
     found = _read(call, request)
@@ -136,7 +141,7 @@ def xreadgroup(call: Call, *args: bytes) -> Reply:
         Stream,
         lambda _: _read_for_group(call, request),
         request.block_ms,
-        needs_keys=True,
+        needs_keys=True,  # a deleted stream ends the wait with an error
         retry_at=lambda key: _claimable_at(call, request, key),
     )
     return call.wait_for_keys(wait)
@@ -148,7 +153,7 @@ def _read_for_group(call: Call, request: ReadRequest) -> Reply:
     for key, text in zip(request.keys, request.texts, strict=True):
         find_group(call.db.read_as(key, Stream), key, request.group, "in XREADGROUP with GROUP option")
         ids.append(id_to_read_for_group(text))
-    propagate_nothing_else(call)
+    propagate_nothing_else(call)  # replicas get the resulting deliveries instead of the command
     found: list[tuple[Reply, Reply]] = []
     for key, after in zip(request.keys, ids, strict=True):
         stream = call.db.change_as(key, Stream)

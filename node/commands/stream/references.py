@@ -1,6 +1,9 @@
 """KEEPREF, DELREF and ACKED: what a deletion does about consumer groups that refer to an entry.
 
 Replicas get the result as XACK, XDEL, XTRIM and XSETID, because servers before Redis 8.2 lack these options.
+
+KEEPREF leaves a deleted entry in the groups' pending entries lists, and DELREF removes it there. ACKED
+deletes only entries that all groups have read and acknowledged.
 """
 
 from __future__ import annotations

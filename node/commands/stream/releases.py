@@ -56,15 +56,15 @@ def xnack(call: Call, key: bytes, name: bytes, mode: bytes, *args: bytes) -> Rep
                 pending.deliveries -= 1
             released += 1
     if released:
-        list_stream(call.db, key, stream)
+        list_stream(call.db, key, stream)  # a snapshot now needs the format of Redis 8.8
         call.db.changed_unwatched(key, elements=released)
-        if group.is_read_by_delivery:
+        if group.is_read_by_delivery:  # a client may be blocked in XREADGROUP with CLAIM
             call.wake_waiters(key)
     return released
 
 
 def _parse(args: Sequence[bytes]) -> tuple[list[int], int | None, bool]:
-    """Parse IDS, RETRYCOUNT and FORCE, in any order."""
+    """Parse IDS, RETRYCOUNT and FORCE, in any order. Returns the ids, the count or None, and the flag."""
     texts: Sequence[bytes] = ()
     deliveries = None
     is_forced = False

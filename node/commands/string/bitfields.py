@@ -154,7 +154,7 @@ def bitfield(call: Call, key: bytes, *args: bytes) -> Reply:
     if not writes:
         return _read_all(call, key, operations)
     old_value = call.db.change_string(key)
-    old_size = -1 if old_value is None else len(old_value)
+    old_size = -1 if old_value is None else len(old_value)  # so that a new key counts as grown
     value = to_padded(call, key, old_value or b"", max(operation.field.end_byte for operation in writes))
     has_grown = len(value) != old_size
     written = 0

@@ -27,7 +27,10 @@ UNIT_HISTORY = (("7.0.0", "Accepts `BYTE|BIT`."),)
 
 
 def require_bit_offset(text: bytes, scale: int = 1, max_bytes: int = MAX_BULK_BYTES) -> int:
-    """A bit's position inside a string of `max_bytes`; CommandError otherwise."""
+    """Parse a bit's position, which must lie inside a string of `max_bytes`, or raise CommandError.
+
+    The number is multiplied by `scale`, for an offset of BITFIELD that counts fields.
+    """
     number = parse_integer(text)
     if number is None or not 0 <= number * scale < max_bytes * 8:
         raise CommandError(BAD_OFFSET)
@@ -50,7 +53,7 @@ def setbit(call: Call, key: bytes, offset: bytes, bit: bytes) -> Reply:
     if bit not in (b"0", b"1"):
         raise CommandError(BAD_BIT)
     old_value = call.db.change_string(key)
-    old_size = -1 if old_value is None else len(old_value)
+    old_size = -1 if old_value is None else len(old_value)  # so that a new key counts as a change
     value = to_padded(call, key, old_value or b"", (position >> 3) + 1)
     old = get_bits(value, position, 1)
     if len(value) != old_size or old != int(bit):
@@ -89,7 +92,7 @@ def getbit(call: Call, key: bytes, offset: bytes) -> Reply:
     history=UNIT_HISTORY,
 )
 def bitcount(call: Call, key: bytes, *args: bytes) -> Reply:
-    if len(args) == 1 and call.emulates_valkey:
+    if len(args) == 1 and call.emulates_valkey:  # Valkey accepts a start without an end
         args = (args[0], b"-1")
     if len(args) not in (0, 2, 3):
         raise CommandError(SYNTAX_ERROR)
@@ -185,6 +188,7 @@ SINCE_8_2 = OF_FIRST_AND_OTHERS | {b"ONE"}
 
 
 def _operation_arg(name: bytes) -> Arg:
+    """Declare an operation. A node that emulates a server before Redis 8.2 refuses the newer ones."""
     return token(name.decode(), origin=Origin(redis="8.2.0") if name in SINCE_8_2 else DEFAULT_ORIGIN)
 
 

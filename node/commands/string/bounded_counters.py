@@ -62,6 +62,7 @@ class Arithmetic:
 
 
 def _rounded(number: Number) -> Number:
+    """Round to the precision of a long double. Infinity stays."""
     return number if isinstance(number, float) else as_long_double(Fraction(number))
 
 
@@ -218,15 +219,16 @@ def increx(call: Call, key: bytes, *args: bytes) -> Reply:
     if new is None:
         return request.answer(old, 0)
     had_expiry = db.expiry(key) is not None
+    # ENX sets the expiry only if the key has none.
     if b"ENX" in options and had_expiry:
         expiry = None
-    if expiry is not None and has_passed(call, expiry):
+    if expiry is not None and has_passed(call, expiry):  # only on a primary
         if db.delete(key):
             db.changed(key, "del")
             call.propagate(b"DEL", key)
         return request.answer(new, new - old)
     text = kind.formatted(new)
-    write_back(db, key, text)
+    write_back(db, key, text)  # keeps the expiry
     db.changed(key, kind.event)
     if expiry is not None:
         db.set_expiry(key, expiry)

@@ -52,13 +52,14 @@ def _use_by_delex(argv: Sequence[bytes]) -> KeyUse:
 )
 def delex(call: Call, key: bytes, *condition: bytes) -> Reply:
     if not condition:
-        return _delete_if(call, key, Condition(b"XX"))
+        return _delete_if(call, key, Condition(b"XX"))  # a key of any type, if it exists
     if len(condition) != 2:
         raise CommandError("ERR wrong number of arguments for 'delex' command")
     value = call.db.peek(key)
     if value is None:
         return 0
     if not isinstance(value, bytes | bytearray):
+        # A conflict is due to the stored data, not the command, so it does not stop an AOF's load.
         raise CommandError("ERR Key should be of string type if conditions are specified", is_conflict=True)
     arg = condition[0].upper()
     if arg not in COMPARISONS:

@@ -81,7 +81,7 @@ def _use_by_set(argv: Sequence[bytes]) -> KeyUse:
 
 
 def _find_nx_with_get(arguments: Sequence[bytes]) -> bytes | None:
-    """Return GET if the options have both NX and GET, which Redis refuses before 7.0.
+    """Return GET if the options have both NX and GET, which an emulation of Redis before 7.0 refuses.
 
     Those servers have only numbers as operands, so any such word is an option.
     """
@@ -137,7 +137,7 @@ def set_(call: Call, key: bytes, value: bytes, *options: bytes) -> Reply:
     old = db.read_string(key) if request.get else None
     if request.condition is not None and not request.condition.holds(db.peek(key)):
         if not request.get:
-            db.touch(key)
+            db.touch(key)  # a failed SET still counts as an access
         return old
     if expiry is not None:
         set_until(call, key, value, expiry)
@@ -155,7 +155,7 @@ def set_until(call: Call, key: bytes, value: bytes, expiry: int) -> Reply:
     keyspace = call.keyspace
     db.set_until(key, value, expiry)
     db.changed(key, "set")
-    db.announce(key, "expire")
+    db.announce(key, "expire")  # a second event, which counts no further change
     if keyspace.is_propagating:
         call.propagate(b"SET", key, value, b"PXAT", b"%d" % expiry)
     return OK
@@ -273,7 +273,7 @@ def getex(call: Call, key: bytes, *options: bytes) -> Reply:
         return None
     expiry = request.expiry(call.now_ms, "getex")
     if expiry is not None:
-        if has_passed(call, expiry):
+        if has_passed(call, expiry):  # only a primary deletes the key
             db.delete(key)
             db.changed(key, "del")
             call.propagate(b"DEL", key)

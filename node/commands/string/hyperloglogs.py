@@ -1,4 +1,9 @@
-"""The HyperLogLog commands: PFADD, PFCOUNT, PFMERGE, PFDEBUG and PFSELFTEST."""
+"""The HyperLogLog commands: PFADD, PFCOUNT, PFMERGE, PFDEBUG and PFSELFTEST.
+
+A *sketch* is the string in Redis's format. Each of its registers holds a *rank*, and a sparse sketch stores
+them as runs. `write_back` stores a sketch and keeps the key's TTL. `changed` with the event None records a
+write without a keyspace event.
+"""
 
 from __future__ import annotations
 
@@ -161,6 +166,7 @@ def _to_dense(call: Call, key: bytes, sketch: bytearray) -> Reply:
 
 
 def _registers(call: Call, key: bytes, sketch: bytearray) -> Reply:
+    """Run PFDEBUG GETREG. As in Redis, it converts the sketch to dense first."""
     _to_dense(call, key, sketch)
     return list(hyperloglog.ranks_of(sketch))
 

@@ -47,7 +47,7 @@ def msetex(call: Call, numkeys: bytes, *args: bytes) -> Reply:
     db = call.db
     if request.condition is not None and not all(request.condition.holds(db.peek(key)) for key in keys):
         for key in keys:
-            db.touch(key)
+            db.touch(key)  # a refused write still counts as an access
         return 0
     if expiry is not None:
         for key, value in zip(keys, values, strict=True):

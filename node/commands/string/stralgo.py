@@ -21,6 +21,7 @@ def _find_source(words: Sequence[bytes]) -> int | None:
 
 
 def _key_positions(argv: Sequence[bytes]) -> list[int]:
+    """Locate the two keys after KEYS. With STRINGS, the command has none."""
     position = _find_source(argv)
     if position is None or argv[position].upper() != b"KEYS":
         return []
