@@ -55,8 +55,9 @@ _LINES: dict[bytes, tuple[str, Callable[[bytes], object]]] = {
 def to_lua(reply: Reply, resp: int, table: ToTable) -> Any:
     """Convert a reply for `redis.call`. `table` builds a Lua table.
 
-    The result is a plain value, or (marks, True, values). Two common cases have a shorter form: `+` comes
-    with the status itself, and `*` with the finished table of a flat array.
+    The result is a plain value, or (marks, True, values), where True tells the sandbox which of the two it
+    is. Two common cases have a shorter form: `+` comes with the status itself, and `*` with the finished
+    table of a flat array.
     """
     kind = type(reply)
     if kind is bytes or kind is int:

@@ -8,6 +8,9 @@ Three layers contain a script:
 
 Memory is limited too. While a script runs, the interpreter calls `Caller.poll` regularly, so that the
 server can do other work or kill the script.
+
+A *bounded* script is certain to end quickly (`bounded_scripts.py`), so the server need not prepare to suspend
+it. Lua returns nested values as a string of type *marks* and a flat list of values (`conversion.py`).
 """
 
 from __future__ import annotations
@@ -227,7 +230,10 @@ class Interpreter:
         return script, self._is_bounded
 
     def _prepare(self, dumped: bytes) -> bytes:
-        """Record whether a script is bounded, and patch its tail calls. The sandbox calls this to compile."""
+        """Record whether a script's bytecode is bounded, and return it patched. The sandbox calls this.
+
+        Tail calls of built-in functions become plain calls, so that their errors have a line number.
+        """
         self._is_bounded = is_bounded(dumped)
         return keep_frames(dumped)
 
@@ -294,6 +300,7 @@ class Interpreter:
         self._debugger.print_frame(is_innermost, name, int(line))
 
     def _say(self, text: bytes) -> None:
+        """Implement `redis.debug`, which does nothing unless the script is being debugged."""
         if self._caller.debugger is not None:
             self._caller.debugger.say(text)
 
@@ -347,7 +354,10 @@ class Interpreter:
         line: bytes | Literal[False],
         counted: bool,
     ) -> CommandError:
-        """Return the reply for an error that a script has raised, with its source and line if known."""
+        """Return the reply for an error that a script has raised, with its source and line if known.
+
+        `counted` says that the error statistics already include it.
+        """
         if text == _OUT_OF_MEMORY:
             self.collect()
             text = b"ERR Error running script " + name + b", not enough memory"
@@ -356,7 +366,11 @@ class Interpreter:
         return script_error(text, counted=counted)
 
     def call(self, *args: Any) -> Any:
-        """Run a command with arguments from Lua, and convert its reply."""
+        """Implement `redis.call` and `redis.pcall`: run a command, and convert its reply for Lua.
+
+        True stands for the status OK. An error is returned with the mark `-`, and the sandbox decides whether
+        to raise it.
+        """
         for arg in args:
             if type(arg) is not bytes:
                 encoded = _encode_arguments(args)
@@ -384,6 +398,7 @@ class Interpreter:
         return self._caller.may_run(encoded)
 
     def _set_resp(self, version: int) -> None:
+        """Implement `redis.setresp`."""
         self._caller.resp = int(version)
 
 
@@ -422,8 +437,10 @@ def _encode_arguments(args: Sequence[Any]) -> tuple[bytes, ...] | None:
 
 
 def _as_tuple(result: Any) -> tuple[Any, ...]:
+    """Return the results of a Lua function as a tuple. lupa gives a single result without one."""
     return result if type(result) is tuple else (result,)
 
 
 def _no_attributes(target: object, name: object, is_setting: bool) -> NoReturn:
+    """Refuse all access from Lua to the attributes of Python objects. This is lupa's attribute filter."""
     raise AttributeError("a script sees nothing of this")

@@ -10,7 +10,10 @@ from shoal.node.resp.replies import CommandError
 
 
 class ScriptFlag(IntFlag):
-    """The flags of a script or function. COMPATIBLE marks a script without a shebang."""
+    """The flags of a script or function. COMPATIBLE marks a script without a shebang.
+
+    Such a script declares nothing, and runs under the rules that Redis had before it introduced flags.
+    """
 
     NONE = 0
     NO_WRITES = 1
