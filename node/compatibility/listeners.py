@@ -1,4 +1,8 @@
-"""The two listeners that a plug-in could set on a keyspace, as observers."""
+"""The two listeners that a plug-in could set on a keyspace, as observers.
+
+They keep `set_event_listener` and `set_change_listener` working. The keyspace calls `key_changed` of a
+`KeyObserver` for each change to a key, and `keys_replaced` after a flush, a swap or a full sync.
+"""
 
 from __future__ import annotations
 

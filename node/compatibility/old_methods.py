@@ -1,4 +1,8 @@
-"""Released methods that Shoal does not use. `old_names.py` adds the members of each class to its base."""
+"""Released methods that Shoal does not use. `old_names.py` adds the members of each class to its base.
+
+They keep older plug-ins working. The key store once kept its values and last accesses in dicts, by slot and
+by group of 32 slots. The views of `table_views.py` stand in for those.
+"""
 
 from __future__ import annotations
 
@@ -76,7 +80,7 @@ def _accesses_near(database: Database, key: bytes) -> AccessView:
 
 class OldKeyspace(Keyspace):
     groups_opened = property(lambda self: 0, lambda self, count: None)
-    """An input of a memory estimate. `data_bytes` includes these tables."""
+    """Was an input of a memory estimate. It is now always 0, and an assignment is ignored."""
 
     def set_event_listener(self, listener: Callable[[int, str, bytes], None] | None) -> None:
         """Set or remove the function that is called with each keyspace event's database, name and key."""
@@ -93,6 +97,7 @@ class OldKeyspace(Keyspace):
 
     @property
     def expiry_mode(self) -> ExpiryMode:
+        """What happens to an expired key: a primary deletes it, a replica hides it, and a replay sees it."""
         if self.is_replaying:
             return ExpiryMode.IGNORE
         return ExpiryMode.DELETE if self.owns_expiry else ExpiryMode.HIDE

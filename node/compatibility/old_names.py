@@ -1,4 +1,7 @@
-"""Adds former names to today's modules and classes. When you rename a released name, list it here."""
+"""Adds former names to today's modules and classes. When you rename a released name, list it here.
+
+The former names are those that plug-ins for earlier releases use. Each use gives a deprecation warning.
+"""
 
 from __future__ import annotations
 

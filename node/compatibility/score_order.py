@@ -1,4 +1,8 @@
-"""`SortedSet.order` of a compiled sorted set, for plug-ins."""
+"""`SortedSet.order` of a compiled sorted set, for plug-ins.
+
+The pure class has its order in a `ScoreIndex`, which older plug-ins read. The compiled one has no such
+object. `first` and `stop` are a half-open range of ranks.
+"""
 
 from __future__ import annotations
 

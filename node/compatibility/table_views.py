@@ -1,4 +1,8 @@
-"""Views that present a key store as tables, for the plug-in methods of `Database` that return one."""
+"""Views that present a key store as tables, for the plug-in methods of `Database` that return one.
+
+Older plug-ins expect dicts there. `steady_ms` is a time on the monotonic clock, and `NEW` is the initial
+value of an LFU counter.
+"""
 
 from __future__ import annotations
 

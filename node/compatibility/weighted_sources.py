@@ -1,4 +1,8 @@
-"""The algebra of sorted sets with any function as the aggregate. Today's loops know only those of Redis."""
+"""The algebra of sorted sets with any function as the aggregate. Today's loops know only those of Redis.
+
+Only older plug-ins use this module, under its former path `dataset.scored_algebra`. As in ZUNION and ZINTER,
+the smallest source comes first. `add`, `lesser` and `greater` are the aggregates SUM, MIN and MAX.
+"""
 
 from __future__ import annotations
 
