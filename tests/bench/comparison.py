@@ -7,11 +7,12 @@ them all. Most targets use CPU time per request, which is less sensitive to such
 from __future__ import annotations
 
 from argparse import ArgumentParser
+from collections import deque
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from statistics import median
 
-from tests.bench.load import Case, Result, run
+from tests.bench.load import Case, Result, next_round, run
 from tests.bench.report import Table
 from tests.bench.servers import Server
 
@@ -44,19 +45,27 @@ def request_count(without_pipelining: float, in_flight: int) -> int:
 
 
 def compare(
-    servers: Mapping[str, Server], cases: Sequence[Case], rounds: int, connect_options: Sequence[str] = ()
+    servers: Mapping[str, Server],
+    cases: Sequence[Case],
+    rounds: int,
+    connect_options: Sequence[str] = (),
+    *,
+    subtracts_connections: bool = True,
 ) -> list[Row]:
-    """Run the cases in order in every round."""
+    """Run the cases in order in every round. The servers take turns to go first."""
     rows = [Row(case, {name: [] for name in servers}) for case in cases]
-    order = list(servers)
-    setup_us = {name: connection_cost_us(server, connect_options) for name, server in servers.items()}
+    order = deque(servers)
+    setup_us = dict.fromkeys(servers, 0.0)
+    if subtracts_connections:
+        setup_us = {name: connection_cost_us(server, connect_options) for name, server in servers.items()}
     for _ in range(rounds):
         for row in rows:
+            send = next_round(row.case)
             for name in order:
-                result = run(row.case, *servers[name])
+                result = send(*servers[name])
                 cpu_us = result.cpu_us - setup_us[name] / row.case.requests
                 row.results[name].append(replace(result, cpu_us=cpu_us))
-        order.append(order.pop(0))
+        order.rotate(-1)
     return rows
 
 

@@ -10,25 +10,15 @@ from __future__ import annotations
 import sys
 from argparse import Namespace
 from collections import deque
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import ExitStack
+from collections.abc import Callable, Iterator
 from hashlib import sha1
 from itertools import count, islice
 from random import Random
-from statistics import median
 
-import hiredis
-
-from tests.bench.comparison import IN_FLIGHT, add_load_options, request_count
-from tests.bench.load import cpu_seconds
+from tests.bench.comparison import IN_FLIGHT, add_load_options, compare, request_count
+from tests.bench.load import Case
 from tests.bench.report import Table, argument_parser, exit_status, parse_options
-from tests.bench.servers import (
-    Server,
-    all_started,
-    connected,
-    fill_until_eviction,
-    read_reply,
-)
+from tests.bench.servers import Command, all_started, fill_until_eviction
 from tests.processes.nodes import ask
 
 POLICIES = (
@@ -48,8 +38,6 @@ TARGET, SCRIPT_TARGET = 1.0, 1.5
 """The maximum CPU time per request, as a multiple of that of Redis 8.8."""
 GROWTH_TARGET = 1.5
 """The maximum CPU time per request at the largest size, as a multiple of that at the smallest."""
-
-Command = tuple[bytes, ...]
 
 
 class Traffic:
@@ -139,45 +127,12 @@ def measure_size(megabytes: int, options: Namespace, table: Table) -> dict[str, 
             for case in options.cases:
                 for depth in options.in_flight:
                     label = f"{policy}, {case}, {depth} in flight"
-                    costs[label] = compare(servers, CASES[case](traffic), depth, options)
+                    requests = request_count(options.requests, depth)
+                    load = Case(case, depth, requests, CLIENTS, generated=CASES[case](traffic))
+                    (row,) = compare(servers, [load], options.rounds, subtracts_connections=False)
+                    costs[label] = row.medians("cpu_us")
                     table.add(label, costs[label], at_most=SCRIPT_TARGET if case == "EVALSHA" else TARGET)
     return costs
-
-
-def compare(
-    servers: Mapping[str, Server], commands: Iterator[Command], depth: int, options: Namespace
-) -> dict[str, float]:
-    """The median CPU time per request. In each round, all servers get the same commands."""
-    rounds: dict[str, list[float]] = {name: [] for name in servers}
-    order = list(servers)
-    for _ in range(options.rounds):
-        pipelines = [
-            b"".join(map(hiredis.pack_command, islice(commands, depth)))
-            for _ in range(request_count(options.requests, depth) // depth)
-        ]
-        for name in order:
-            rounds[name].append(cpu_us(servers[name], pipelines, depth))
-        order.append(order.pop(0))
-    return {name: median(figures) for name, figures in rounds.items()}
-
-
-def cpu_us(server: Server, pipelines: Sequence[bytes], depth: int) -> float:
-    """Deal the pipelines of `depth` commands out to the clients. Returns the CPU time per request."""
-    reader = hiredis.Reader()
-    with ExitStack() as stack:
-        clients = [stack.enter_context(connected(server.port)) for _ in range(CLIENTS)]
-        for client in clients:  # accepting them is not part of the cost
-            client.sendall(hiredis.pack_command((b"PING",)))
-            read_reply(client, reader)
-        before = cpu_seconds(server.pid)
-        for first in range(0, len(pipelines), CLIENTS):
-            wave = list(zip(clients, pipelines[first : first + CLIENTS], strict=False))
-            for client, pipeline in wave:
-                client.sendall(pipeline)
-            for client, _ in wave:
-                for _ in range(depth):
-                    read_reply(client, reader)
-        return (cpu_seconds(server.pid) - before) / (len(pipelines) * depth) * 1e6
 
 
 if __name__ == "__main__":

@@ -1,15 +1,21 @@
-"""Runs redis-benchmark against one server, and measures latency and the server's CPU time."""
+"""Sends a load to one server, and measures latency and the server's CPU time."""
 
 from __future__ import annotations
 
 import re
 import subprocess
 import time
-from contextlib import suppress
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import ExitStack, suppress
 from dataclasses import dataclass
+from functools import partial
+from itertools import islice
+from math import nan
 
+import hiredis
 import psutil
 
+from tests.bench.servers import Command, connected, read_reply
 from tests.peers import REDIS7_BENCHMARK
 
 _PERCENTILE = re.compile(r"^\s*([0-9.]+)% <= ([0-9.]+) milliseconds \(cumulative", re.MULTILINE)
@@ -27,6 +33,8 @@ class Case:
     clients: int = 50
     arguments: tuple[str, ...] = ()
     """Options or a literal command for redis-benchmark, used instead of `-t COMMAND`."""
+    generated: Iterator[Command] | None = None
+    """Endless commands to send without redis-benchmark, which can neither count nor alternate."""
 
     def command_line(self, port: int) -> list[str]:
         return [
@@ -39,11 +47,11 @@ class Case:
 class Result:
     """Latencies are milliseconds as the client sees them; `cpu_us` is server processor time per request."""
 
-    throughput: float
-    p50: float
-    p99: float
-    p999: float
     cpu_us: float
+    throughput: float = nan
+    p50: float = nan
+    p99: float = nan
+    p999: float = nan
 
 
 def own_cpu_seconds(pid: int) -> float:
@@ -65,8 +73,39 @@ def cpu_seconds(pid: int) -> float:
     return total
 
 
+def next_round(case: Case) -> Callable[[int, int], Result]:
+    """Return a function of a server's port and pid that sends it one round. Each server gets the same."""
+    if case.generated is None:
+        return partial(run, case)
+    pipelines = [
+        b"".join(map(hiredis.pack_command, islice(case.generated, case.in_flight)))
+        for _ in range(case.requests // case.in_flight)
+    ]
+    return partial(_send_pipelines, case, pipelines)
+
+
+def _send_pipelines(case: Case, pipelines: Sequence[bytes], port: int, pid: int) -> Result:
+    """Deal the pipelines out to the clients. Only the CPU time is measured."""
+    reader = hiredis.Reader()
+    with ExitStack() as stack:
+        clients = [stack.enter_context(connected(port)) for _ in range(case.clients)]
+        for client in clients:  # accepting them is not part of the cost
+            client.sendall(hiredis.pack_command((b"PING",)))
+            read_reply(client, reader)
+        before = cpu_seconds(pid)
+        for first in range(0, len(pipelines), case.clients):
+            wave = list(zip(clients, pipelines[first : first + case.clients], strict=False))
+            for client, pipeline in wave:
+                client.sendall(pipeline)
+            for client, _ in wave:
+                for _ in range(case.in_flight):
+                    read_reply(client, reader)
+        used = cpu_seconds(pid) - before
+    return Result(cpu_us=used / (len(pipelines) * case.in_flight) * 1e6)
+
+
 def run(case: Case, port: int, pid: int) -> Result:
-    """Send the requests. Raises RuntimeError after an error reply, which makes redis-benchmark exit."""
+    """Run redis-benchmark. Raises RuntimeError after an error reply, which makes it exit."""
     before = cpu_seconds(pid)
     done = subprocess.run(case.command_line(port), capture_output=True, text=True, timeout=TIMEOUT_SECONDS)
     used = cpu_seconds(pid) - before

@@ -66,6 +66,8 @@ RANDOM_KEY = "key:__rand_int__"
 """redis-benchmark replaces the placeholder with a number of twelve digits."""
 BATCH = 1000
 
+Command = tuple[bytes, ...]
+
 
 @contextmanager
 def started(
