@@ -8,15 +8,16 @@ from __future__ import annotations
 
 from argparse import ArgumentParser
 from collections import deque
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from statistics import median
 
 from tests.bench.load import Case, Result, next_round, run
-from tests.bench.report import Table
 from tests.bench.servers import Server
 
 IN_FLIGHT = (1, 16)
+PIPELINED_FACTOR = 6
+"""Pipelined requests are cheaper, so a round has this many times as many."""
 
 
 @dataclass(frozen=True)
@@ -28,20 +29,22 @@ class Row:
     def label(self) -> str:
         return f"{self.case.command}, {self.case.in_flight} in flight"
 
-    def medians(self, field: str) -> dict[str, float]:
-        """The median of this field of `Result`, by server."""
-        return {name: median(getattr(one, field) for one in rounds) for name, rounds in self.results.items()}
+    def figures(self, field: str, statistic: Callable[[Iterable[float]], float] = median) -> dict[str, float]:
+        """Summarize this field of `Result` over the rounds, by server."""
+        return {
+            name: statistic(getattr(result, field) for result in rounds)
+            for name, rounds in self.results.items()
+        }
 
 
-def add_load_options(parser: ArgumentParser, requests: int) -> None:
-    parser.add_argument("--requests", type=int, default=requests, help="per round, with 1 in flight")
+def add_load_options(parser: ArgumentParser, requests: int | None) -> None:
+    parser.add_argument("--requests", type=int, default=requests, help="per round, before any factor")
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--in-flight", type=int, nargs="+", choices=IN_FLIGHT, default=IN_FLIGHT)
 
 
 def request_count(without_pipelining: float, in_flight: int) -> int:
-    """Pipelined requests are cheaper, so a round has more of them."""
-    return int(without_pipelining * (6 if in_flight > 1 else 1))
+    return int(without_pipelining * (PIPELINED_FACTOR if in_flight > 1 else 1))
 
 
 def compare(
@@ -73,7 +76,3 @@ def connection_cost_us(server: Server, options: Sequence[str]) -> float:
     """The CPU time for opening and closing the connections of a run. It would distort a short round."""
     case = Case("PING", 1, 50, arguments=(*options, "PING"))  # one for each client
     return min(run(case, *server).cpu_us * case.requests for _ in range(3))
-
-
-def cpu_table(servers: Sequence[str]) -> Table:
-    return Table("CPU µs per request", servers)

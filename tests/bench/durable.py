@@ -74,7 +74,7 @@ def compare_with_default(default: Server, durable: Server, options: Namespace) -
     print("\n| SET | Default | Durable | Ratio |\n|---|--:|--:|--:|")
     for field, (title, form) in FIGURES.items():
         for row in rows:
-            before, after = row.medians(field).values()
+            before, after = row.figures(field).values()
             load = f"{row.case.in_flight} in flight" if row.case.clients > 1 else "one client"
             print(f"| {title}, {load} | {before:{form}} | {after:{form}} | {after / before:.2f} |")
             if field == "throughput" and row.case.clients > 1:

@@ -130,7 +130,7 @@ def measure_size(megabytes: int, options: Namespace, table: Table) -> dict[str, 
                     requests = request_count(options.requests, depth)
                     load = Case(case, depth, requests, CLIENTS, generated=CASES[case](traffic))
                     (row,) = compare(servers, [load], options.rounds, subtracts_connections=False)
-                    costs[label] = row.medians("cpu_us")
+                    costs[label] = row.figures("cpu_us")
                     table.add(label, costs[label], at_most=SCRIPT_TARGET if case == "EVALSHA" else TARGET)
     return costs
 

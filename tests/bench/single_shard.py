@@ -145,7 +145,7 @@ def measure_cpu(options: Namespace) -> list[str]:
     missed = []
     print("\n| CPU µs per request | Standalone primary | Single shard | Ratio |\n|---|--:|--:|--:|")
     for row in rows:
-        plain_us, single_us = row.medians("cpu_us").values()
+        plain_us, single_us = row.figures("cpu_us").values()
         print(f"| {row.label} | {plain_us:.2f} | {single_us:.2f} | {single_us / plain_us:.2f} |")
         if single_us > CPU_TARGET * plain_us:
             missed.append(f"{row.label}: ratio {single_us / plain_us:.2f}, target {CPU_TARGET}")

@@ -13,7 +13,7 @@ from shoal.node.dataset.structures.invariants import InvariantError
 from shoal.node.implementation import IS_COMPILED
 from shoal.node.resp.writer import encode_command
 from shoal.node.runtime.process.heap import heap_meter
-from tests.bench.memory import DATASETS
+from tests.bench.cases import MEMORY
 from tests.unit.allocations import in_fresh_process
 from tests.unit.server.client import World
 
@@ -50,7 +50,7 @@ SHAPES = {
 
 def count_by_allocator_figure() -> dict[str, float]:
     shapes = {name: [[str(word).encode() for word in each] for each in SHAPES[name]] for name in SHAPES}
-    shapes |= {name: list(dataset.commands(6000)) for name, dataset in DATASETS.items()}
+    shapes |= {case.title: list(case.commands(range(6000))) for case in MEMORY.cases}
     measure, world, ratios = heap_meter(), World(), {}
     client = world.client()
     gc.freeze()
@@ -76,7 +76,8 @@ def test_the_count_is_close_to_the_figure_of_the_allocator() -> None:
         pytest.skip("this C library or this Python does not tell what it has given out")
     ratios = in_fresh_process(count_by_allocator_figure)
     if not IS_COMPILED:
-        del ratios["distinct_hashes"]  # the second round gives each a shape of its own, which does not count
+        # The second round gives each a shape of its own, which does not count.
+        del ratios["100,000 hashes, each with its own ten fields"]
     assert len(ratios) >= 20
     assert ratios == dict.fromkeys(ratios, pytest.approx(1, abs=0.1 if IS_COMPILED else 0.3))
 

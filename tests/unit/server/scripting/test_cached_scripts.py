@@ -9,7 +9,7 @@ from shoal.node.resp.parser import CommandParser
 from shoal.node.resp.writer import encode_command
 from shoal.node.server.persistence.aof_state import AofMode
 from shoal.node.server.scripting.scripts import Scripts
-from tests.bench.scripts import CASES
+from tests.bench.cases import SCRIPT_SOURCES
 from tests.unit.server.client import Client, World
 
 SPIN = "for i = 1, 100000 do end "
@@ -35,13 +35,13 @@ def appended(world: World) -> list[bytes]:
 
 @pytest.mark.skipif(not IS_COMPILED, reason="needs the compiled implementation")
 @either_path
-@pytest.mark.parametrize("name", CASES)
+@pytest.mark.parametrize("name", SCRIPT_SOURCES)
 def test_a_common_script_never_needs_python(
     name: str, prefix: bytes, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     client = World().client()
     monkeypatch.delattr(Scripts, "run")
-    client.send(prefix + evalsha(client, CASES[name]) * 500)  # enough for a poll
+    client.send(prefix + evalsha(client, SCRIPT_SOURCES[name]) * 500)  # enough for a poll
     assert client.received()[-500:] == [None] + ["v"] * 499
 
 
