@@ -179,7 +179,7 @@ class PeerTaskDriver:
         with connection.scope:
             try:
                 sock = await self._system.dial(
-                    effect.host, effect.port, self._certificates.for_slot_migration, source_ip=source_ip
+                    effect.host, effect.port, self._certificates.for_peer_links, source_ip=source_ip
                 )
             except (OSError, UnicodeError) as error:
                 connection.link.closed(f"unable to connect: {error}")

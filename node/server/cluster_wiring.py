@@ -17,7 +17,7 @@ from shoal.cluster.settings import ClusterSettings
 from shoal.cluster.slot_owners.handoffs import slots_in_stages
 from shoal.cluster.state.handoff_state import Handoff, Stage
 from shoal.cluster.state.saved import SavedConfig, restore_view
-from shoal.node.server.cluster.cluster_mode import ClusterMode, KeyCounts
+from shoal.node.server.cluster.cluster_mode import ClusterMode, ServerDataset
 from shoal.node.server.cluster.layout_steps import LayoutSteps
 from shoal.node.server.cluster.loading_replicas import LoadingReplicas
 from shoal.node.server.cluster.migration.journal import Journal
@@ -49,7 +49,7 @@ def join_cluster(
     """Start the cluster state machine, from the contents of nodes.conf if there are any."""
     server.link_buffer = lambda link: LinkBuffer()  # until a runtime with sockets replaces it
     data_shard = server.replication.provenance.recorded_shard
-    dataset = KeyCounts(server.context, server.replication)
+    dataset = ServerDataset(server.context, server.replication)
     if saved is not None and not server.replication.is_restart_clean:
         # The loaded files are not those of the recorded stop, so they may lack writes.
         saved = replace(saved, clean_stop=None)

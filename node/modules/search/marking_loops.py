@@ -133,14 +133,14 @@ def beginning(text: bytes, summary: Summary) -> bytes:
 
 
 def summarized(
-    text: bytes, marks: list[Mark], rarities: list[int], summary: Summary, tags: Tags, has_spaces: bool
+    text: bytes, marks: list[Mark], idfs: list[int], summary: Summary, tags: Tags, has_spaces: bool
 ) -> bytes:
     """Return the fragments with the most and rarest terms, in the order of the text.
 
-    `rarities` has the IDF of each term. Each fragment is a group of marks with some context, and is followed
+    `idfs` has the IDF of each term. Each fragment is a group of marks with some context, and is followed
     by the separator. `has_spaces` is false for Chinese, which may be cut at any letter.
     """
-    groups = _best_groups(marks, rarities, summary.fragments)
+    groups = _best_groups(marks, idfs, summary.fragments)
     pieces: list[bytes] = []
     lowest = 0
     for number, group in enumerate(groups, 1):
@@ -158,7 +158,7 @@ def summarized(
     return b"".join(pieces)
 
 
-def _best_groups(marks: list[Mark], rarities: list[int], count: int) -> list[list[Mark]]:
+def _best_groups(marks: list[Mark], idfs: list[int], count: int) -> list[list[Mark]]:
     """Group neighboring marks, and keep the `count` groups with the highest scores."""
     groups: list[list[Mark]] = []
     last = -MAX_GAP
@@ -169,15 +169,15 @@ def _best_groups(marks: list[Mark], rarities: list[int], count: int) -> list[lis
         last = mark[2]
     if len(groups) <= count:
         return groups
-    ranked = sorted([(-_score(group, rarities), number) for number, group in enumerate(groups)])
+    ranked = sorted([(-_score(group, idfs), number) for number, group in enumerate(groups)])
     best = sorted([number for _, number in ranked[:count]])
     return [groups[number] for number in best]
 
 
-def _score(group: list[Mark], rarities: list[int]) -> int:
+def _score(group: list[Mark], idfs: list[int]) -> int:
     """Return the sum of the IDFs of a group's distinct terms."""
     terms = {mark[3] for mark in group}
-    return sum([rarities[term] for term in terms])
+    return sum([idfs[term] for term in terms])
 
 
 def _context_start(text: bytes, lowest: int, start: int, has_spaces: bool) -> int:

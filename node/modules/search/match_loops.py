@@ -106,7 +106,7 @@ def page_of(
     return page, shown
 
 
-def rarity(documents: int, total: int) -> float:
+def idf(documents: int, total: int) -> float:
     """Return BM25's inverse document frequency (IDF) of a term that `documents` out of `total` have."""
     return log(1 + (total - documents + 0.5) / (documents + 0.5))
 
@@ -134,7 +134,7 @@ class Tally:
         The index has `total` documents. `factor` multiplies each term's IDF.
         """
         for entries in lists:
-            weight = 0.0 if self._lengths is None else rarity(len(entries), total) * factor
+            weight = 0.0 if self._lengths is None else idf(len(entries), total) * factor
             self._add(entries, shift, field_bits, weight)
         return self.mask, self.scores
 

@@ -85,7 +85,7 @@ class UpstreamConnector:
         If `_close` has been called meanwhile, the socket is dropped and nothing is reported.
         """
         session = effect.session
-        tls = self._certificates.for_slot_migration
+        tls = self._certificates.for_peer_links
         timeout_ms = reply_timeout_ms(self._server.context)
         source_ip = self._server.config.bind_source_addr
         sock = None

@@ -98,7 +98,7 @@ NEED_A_SAVE = (BumpEpoch, Failover, Leave, Replicate, Reset, SetConfigEpoch, Set
 _VIEW_CHANGES = frozenset({TopologyChanged, ClusterStateChanged})
 
 
-class KeyCounts:
+class ServerDataset:
     """Answers the state machine's questions about the dataset. It implements `cluster.settings.Dataset`."""
 
     def __init__(self, context: ServerContext, replication: Replication) -> None:

@@ -119,7 +119,7 @@ def _wait_for_disks(session: ServerSession, here: int, replicas: int, timeout_ms
 
     def count() -> tuple[int, int]:
         is_here = server.aof.is_whole and server.aof.synced >= position
-        on_replicas = 0 if server.aof.lacks(position) else server.replication.stream.count_durable(offset)
+        on_replicas = 0 if server.aof.lacks(position) else server.replication.stream.count_fsynced(offset)
         return int(is_here), on_replicas
 
     def answer() -> Reply:

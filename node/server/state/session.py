@@ -144,7 +144,6 @@ class Session(Call, ClientConditions):
         "lib_name",
         "lib_version",
         "upstream",
-        "listed",
         "local_address",
         "member_secret",
         "must_authenticate",

@@ -211,7 +211,7 @@ class ReplicationStream:
             count += replica.has_applied(offset)
         return count
 
-    def count_durable(self, offset: int) -> int:
+    def count_fsynced(self, offset: int) -> int:
         """Count the replicas whose AOF is fsynced up to `offset`."""
         return sum(replica.is_online and replica.synced_offset >= offset for replica in self.attached)
 

@@ -104,8 +104,8 @@ def test_the_default_score_is_okapi_bm25():
 
     def score(words, term):
         having, frequency = sum(term in each for each in texts.values()), Counter(words)[term]
-        rarity = math.log(1 + (len(texts) - having + 0.5) / (having + 0.5))
-        return rarity * frequency * 2.2 / (frequency + 1.2 * (0.25 + 0.75 * len(words) / average))
+        idf = math.log(1 + (len(texts) - having + 0.5) / (having + 0.5))
+        return idf * frequency * 2.2 / (frequency + 1.2 * (0.25 + 0.75 * len(words) / average))
 
     reply = node("FT.SEARCH", "i", "(b | c=>{$weight: 3}) ~d", "WITHSCORES", "DIALECT", 2, "LIMIT", 0, 40)
     found = {row[b"id"].decode(): row[b"score"] for row in reply[b"results"]}

@@ -46,7 +46,7 @@ from tests.sim.nodes.threads import Thread, block
 if TYPE_CHECKING:
     from tests.sim.nodes.node import Node
 
-_NO_TLS = SimpleNamespace(for_cluster=None, for_replication=None, for_slot_migration=None)
+_NO_TLS = SimpleNamespace(for_cluster=None, for_replication=None, for_peer_links=None)
 
 running = SimpleNamespace(process=None)
 """The process whose code runs now, for checkers and planted bugs.

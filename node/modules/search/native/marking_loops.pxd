@@ -36,10 +36,10 @@ cdef bytes _piece(bytes text, Py_ssize_t start, Py_ssize_t end)
     group=list, number=Py_ssize_t, lowest=Py_ssize_t, highest=Py_ssize_t, start=Py_ssize_t, end=Py_ssize_t,
     first=Py_ssize_t, last=Py_ssize_t, spare=int64_t, reach=int64_t,
 )
-cpdef bytes summarized(bytes text, list marks, list rarities, summary, tuple tags, bint has_spaces)
+cpdef bytes summarized(bytes text, list marks, list idfs, summary, tuple tags, bint has_spaces)
 
-cdef list _best_groups(list marks, list rarities, count)
-cdef _score(list group, list rarities)
+cdef list _best_groups(list marks, list idfs, count)
+cdef _score(list group, list idfs)
 cdef Py_ssize_t _context_start(bytes text, Py_ssize_t lowest, Py_ssize_t start, bint has_spaces) except -1
 cdef Py_ssize_t _context_end(bytes text, Py_ssize_t end, Py_ssize_t highest, bint has_spaces) except -1
 cdef Py_ssize_t _run_end(bytes text, Py_ssize_t start, Py_ssize_t end, bint of_separators) except -1

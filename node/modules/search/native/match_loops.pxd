@@ -32,7 +32,7 @@ cpdef rectangles_meet(boxes, double left, double bottom, double right, double to
 @cython.locals(size=Py_ssize_t, position=Py_ssize_t, id_at=Integers)
 cpdef tuple page_of(list keys, ids, dict distances, list positions)
 
-cpdef double rarity(int64_t documents, int64_t total) except *
+cpdef double idf(int64_t documents, int64_t total) except *
 
 
 @cython.final

@@ -1,6 +1,6 @@
 """The scorers. Each computes the scores of many documents at once.
 
-A *rarity* is an inverse document frequency (IDF). `tally` is a compiled shortcut for a few documents. It
+IDF is a term's inverse document frequency. `tally` is a compiled shortcut for a few documents. It
 reads the terms' posting lists directly: an entry has the document's id above `shift`, and counts only if it
 has one of the `field_bits`, unless that is 0.
 """
@@ -39,11 +39,11 @@ class Scorer:
     def __init__(self, index: SearchIndex) -> None:
         self.index = index
 
-    def rarity(self, documents: int) -> float:
+    def idf(self, documents: int) -> float:
         """Return the IDF of a term that occurs in this many documents. For synonyms, that may be 0."""
         return 1.0
 
-    def term(self, ids: Ids, frequencies: Any, rarities: Scores) -> Scores:
+    def term(self, ids: Ids, frequencies: Any, idfs: Scores) -> Scores:
         """Return one term's share of each document's score, from its frequency there and its IDF."""
         return 0.0
 
@@ -72,17 +72,17 @@ class Bm25(Scorer):
 
     counts_terms = True
 
-    def rarity(self, documents: int) -> float:
+    def idf(self, documents: int) -> float:
         """Return the IDF of BM25 for a term that this many documents have."""
-        return match_loops.rarity(documents, len(self.index.ids))
+        return match_loops.idf(documents, len(self.index.ids))
 
-    def term(self, ids: Ids, frequencies: Any, rarities: Scores) -> Scores:
+    def term(self, ids: Ids, frequencies: Any, idfs: Scores) -> Scores:
         """Return each document's `idf * tf * (k1 + 1) / (tf + k1 * (1 - b + b * length / average))`."""
         text = self.index.text
         length_penalty: Scores = _K1 * 0.75
         if text.total_length:
             length_penalty = text.lengths[ids] * (length_penalty * len(self.index.ids) / text.total_length)
-        scores: Scores = frequencies * (rarities * (_K1 + 1)) / (length_penalty + (frequencies + _K1 * 0.25))
+        scores: Scores = frequencies * (idfs * (_K1 + 1)) / (length_penalty + (frequencies + _K1 * 0.25))
         return scores
 
     def can_tally(self) -> bool:
@@ -113,12 +113,12 @@ class TfIdf(Scorer):
     counts_terms = True
     plain = 1.0
 
-    def rarity(self, documents: int) -> float:
+    def idf(self, documents: int) -> float:
         """Return the IDF as Redis computes it for TFIDF: a logarithm that is rounded down."""
         return float(math.floor(math.log2(1 + len(self.index.ids) / max(documents, 1))))
 
-    def term(self, ids: Ids, frequencies: Any, rarities: Scores) -> Scores:
-        scores: Scores = frequencies * rarities * 1.0
+    def term(self, ids: Ids, frequencies: Any, idfs: Scores) -> Scores:
+        scores: Scores = frequencies * idfs * 1.0
         return scores
 
     def final(self, ids: Ids, scores: Scores) -> Scores:
@@ -147,8 +147,8 @@ class FirstBm25(TfIdf):
         )
         self.plain = 1 / (1 + self._saturation)
 
-    def term(self, ids: Ids, frequencies: Any, rarities: Scores) -> Scores:
-        scores: Scores = rarities * frequencies / (frequencies + self._saturation)
+    def term(self, ids: Ids, frequencies: Any, idfs: Scores) -> Scores:
+        scores: Scores = idfs * frequencies / (frequencies + self._saturation)
         return scores
 
     def final(self, ids: Ids, scores: Scores) -> Scores:
@@ -160,7 +160,7 @@ class DisMax(TfIdf):
 
     add = np.maximum
 
-    def rarity(self, documents: int) -> float:
+    def idf(self, documents: int) -> float:
         return 1.0
 
     def final(self, ids: Ids, scores: Scores) -> Scores:

@@ -5,7 +5,7 @@ find, and the others test the result. So a query costs what its most selective p
 of the index.
 
 `Postings` has a sorted list of *entries* for each term. An entry has a document's id above `shift`, and for a
-word, bits for its fields and its frequency below. A *rarity* is a term's inverse document frequency.
+word, bits for its fields and its frequency below.
 """
 
 from __future__ import annotations
@@ -148,9 +148,9 @@ class Terms(Step):
         ids = entries >> postings.shift if postings.shift else entries
         scores: Scores = 0.0
         if scorer.counts_terms:
-            rarities = list(map(scorer.rarity, counts))
-            rarity_of_entry = np.array(rarities).repeat(counts) if counts[1:] else rarities[0]
-            scores = self._scores(ids, entries, rarity_of_entry)
+            idfs = list(map(scorer.idf, counts))
+            idf_of_entry = np.array(idfs).repeat(counts) if counts[1:] else idfs[0]
+            scores = self._scores(ids, entries, idf_of_entry)
         if self.field_bits:
             mask = (entries & self.field_bits).astype(np.bool_)
             ids = ids[mask]
@@ -180,9 +180,9 @@ class Terms(Step):
         if not scorer.counts_terms:
             return mask if count == 1 else np.logical_or.reduce(mask), 0.0
         if count == 1:
-            return mask, self._scores(ids, entries, scorer.rarity(self.estimate))
-        rarities = np.array([[scorer.rarity(documents)] for documents in self._counts])
-        scores = self._scores(ids, entries, rarities) * mask
+            return mask, self._scores(ids, entries, scorer.idf(self.estimate))
+        idfs = np.array([[scorer.idf(documents)] for documents in self._counts])
+        scores = self._scores(ids, entries, idfs) * mask
         # Without `add`, the first term that a document has gives its score.
         total = scores[mask.argmax(0), np.arange(len(ids))] if self.add is None else self.add.reduce(scores)
         return np.logical_or.reduce(mask), total
@@ -192,10 +192,10 @@ class Terms(Step):
         is_short_sum = len(self.terms) <= (_MAX_TALLIED if self.add is np.add else 1)
         return self.postings.short_lists(self.terms) if is_short_sum and self._scorer.can_tally() else None
 
-    def _scores(self, ids: Ids, entries: Ids, rarities: Scores) -> Scores:
+    def _scores(self, ids: Ids, entries: Ids, idfs: Scores) -> Scores:
         """Score each entry. That of a word has its frequency in the low bits, and a tag counts once."""
         frequencies = (entries & MAX_FREQUENCY).astype(np.float64) if self.postings.shift else 1.0
-        return self._scorer.term(ids, frequencies, rarities)
+        return self._scorer.term(ids, frequencies, idfs)
 
 
 class Group(Step):
@@ -214,7 +214,7 @@ class Group(Step):
     def find(self) -> Found:
         """Return the documents that have any of the synonyms. Their number gives the IDF."""
         ids, frequencies = self._frequencies.find()
-        scores = self._scorer.term(ids, frequencies, self._scorer.rarity(len(ids)))
+        scores = self._scorer.term(ids, frequencies, self._scorer.idf(len(ids)))
         if self._in_fields is None:
             return ids, scores
         mask, _ = self._in_fields.test(ids)

@@ -1,7 +1,7 @@
 """EXPLAINSCORE. The words are Redis's, and each number comes from the plan that has ranked the matches.
 
 The planner makes a `Step` for any node of the query, whose `test` gives the matches and scores among some
-documents. `steps.Terms` is the step for words or tags. A scorer's `rarity` is a term's IDF.
+documents. `steps.Terms` is the step for words or tags.
 """
 
 from __future__ import annotations
@@ -203,7 +203,7 @@ class _Explainer:
     def _term(self, step: steps.Terms, scores: dict[int, float], weight: float) -> dict[int, Explanation]:
         """Return the line of a single term for each row in `scores`, with its frequency and its IDF."""
         (term,) = step.terms
-        idf = self._scorer.rarity(step.estimate)
+        idf = self._scorer.idf(step.estimate)
         entries = step.postings.entries_at(term, self._ids)
         name = shown(term_name(term))
         counts = entries & MAX_FREQUENCY if step.postings.shift else np.ones_like(entries)

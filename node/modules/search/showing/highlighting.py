@@ -161,7 +161,7 @@ class Highlighter:
             else:
                 self._optional.append((present, among))
         total = len(index.ids) + 1
-        self._rarities = [int(math.log2(1 + total / postings.count(term))) for term in numbers]
+        self._idfs = [int(math.log2(1 + total / postings.count(term))) for term in numbers]
         """By a term's number: its IDF, by which fragments are ranked."""
         self._initials = {term[:1] for term in numbers}
         """The first bytes of the terms. They tell whether any is a stem or a sound."""
@@ -224,7 +224,7 @@ class Highlighter:
             return marking_loops.tagged(text, 0, len(text), marks, *tags)
         self._add_bytes(len(marks) * (len(tags[0]) + len(tags[1]) + len(summary.separator)))
         has_spaces = not self._is_segmented or text.isascii()
-        return marking_loops.summarized(text, marks, self._rarities, summary, tags, has_spaces)
+        return marking_loops.summarized(text, marks, self._idfs, summary, tags, has_spaces)
 
     def _add_bytes(self, size: int) -> None:
         """Count what the tags add, within `MAX_ADDED_BYTES`. Long ones can dwarf the documents."""

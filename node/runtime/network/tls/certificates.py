@@ -48,7 +48,7 @@ class Certificates:
         return self.contexts.outbound if self._config.tls_replication else None
 
     @property
-    def for_slot_migration(self) -> TlsContext | None:
+    def for_peer_links(self) -> TlsContext | None:
         """The context for an atomic migration, the proxy and other peer links, or None for plain TCP."""
         return self.contexts.outbound if uses_tls_to_peers(self._config) else None
 
