@@ -8,6 +8,7 @@ from __future__ import annotations
 from shoal.cluster.bus.messages import FailoverAuthAck, Header, MessageFlag
 from shoal.cluster.effects import Level
 from shoal.cluster.health import clean_stops, data_age
+from shoal.cluster.slot_owners import dropped_slots
 from shoal.cluster.slot_sets import bitmap_to_bits
 from shoal.cluster.state.context import Context, Election, name_of
 from shoal.cluster.state.history import OUTDATED, Kind, Note, Tag
@@ -38,7 +39,8 @@ def grant_or_deny_vote(context: Context, sender: Node, header: Header, arrived_o
       announce itself. A vote that is older than the primary's config epoch does not count;
     - no such replica may have won while this voter was down, or may win with the votes of earlier voters
       (see open_elections.py), unless an operator forces the failover of a failed primary;
-    - no slot that the candidate claims has an owner with a greater config epoch.
+    - no slot that the candidate claims has an owner with a greater config epoch;
+    - it claims more than the slots that its primary's successor has left out (see dropped_slots.py).
     The vote is saved before it is sent, so a voter that restarts cannot vote twice. A replica that
     votes for a sibling drops its own attempt. Otherwise both could win, in successive epochs.
 
@@ -115,6 +117,8 @@ def _reason_to_deny(context: Context, sender: Node, header: Header) -> str | Non
     if has_rival and not (has_failed and is_manual):
         return SIBLING_MAY_HAVE_WON
     claimed = bitmap_to_bits(header.slots)
+    if dropped_slots.were_left_out(context, primary, claimed):
+        return "its master has been replaced"
     for owner in view.nodes.values():
         if _defended_slots(context, owner) & claimed and owner.config_epoch > header.config_epoch:
             return f"a slot of {owner.id} has epoch ({owner.config_epoch}) > reqEpoch ({header.config_epoch})"

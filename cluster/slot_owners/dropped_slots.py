@@ -33,6 +33,18 @@ def leave_out(context: Context, primary: Node) -> None:
     view.unassign(dropped)
 
 
+def were_left_out(context: Context, primary: Node, claimed: int) -> bool:
+    """On a voter: whether a candidate claims only slots without an owner, and `primary` has a successor.
+
+    Such a replica has missed the drop. It would become a second primary, with outdated copies of all keys.
+    """
+    view = context.view
+    if not claimed or claimed & view.assigned_bits:
+        return False
+    owners = [node for node in view.nodes.values() if node.owns_slots and node is not primary]
+    return any(node.is_in_shard_of(primary) for node in owners)
+
+
 def left_behind(context: Context, claimant: Node, won: int) -> int:
     """Return the dropped slots of the primary that `claimant` replaces by winning all its other slots."""
     view = context.view

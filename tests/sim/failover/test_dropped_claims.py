@@ -8,6 +8,7 @@ import pytest
 from tests.sim.durable.durable_shard import EVERYSEC, KEY, SLOT, shut_down
 from tests.sim.migration.key_by_key import move_empty_slot_by_key
 from tests.sim.nodes.cluster import Cluster, tag_of
+from tests.sim.nodes.node import BUS_PORT
 
 
 def move_slot(cluster, slot, source, target):
@@ -216,3 +217,18 @@ def test_no_replica_replaces_a_primary_that_has_dropped_all_its_slots():
     cluster.run(10_000)
     assert all(replica.view.myself.is_replica for replica in replicas)
     assert_third_shard_keeps_the_slot(cluster)
+
+
+def test_a_sibling_that_has_missed_the_drop_is_not_elected_for_the_slot_that_was_left_out():
+    """It would be a second primary of the shard, with an outdated copy of all its keys."""
+    cluster = Cluster(1, (2, 0, 0), **EVERYSEC)
+    primary, *replicas = cluster.shards[0]
+    successor, sibling = sorted(replicas, key=lambda node: node.id)
+    cluster.network.cut([primary.host], [sibling.host], BUS_PORT)
+    cluster.ask(primary, "CLUSTER", "DELSLOTS", 0)
+    cluster.run(200)
+    primary.kill()
+    cluster.run(8000)
+    assert successor.view.myself.is_primary and sibling.view.myself.is_replica
+    cluster.ask(successor, "CLUSTER", "ADDSLOTS", 0)
+    cluster.run_until(cluster.is_settled, "the sibling follows the successor")
