@@ -161,7 +161,9 @@ def _resolve_claim(context: SlotContext, claimant: Node, config_epoch: int, clai
     if claimant is me:
         return
     view = context.view
-    view.unclaimed_bits &= ~(claimant.slot_bits & claimed)
+    if reclaimed := view.unclaimed_bits & claimant.slot_bits & claimed:
+        view.unclaimed_bits &= ~reclaimed
+        context.persist(fsync=True)  # with a saved mark, a successor would leave the slot without an owner
     contested = claimed & ~claimant.slot_bits
     if not contested:
         return

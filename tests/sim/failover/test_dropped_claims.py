@@ -232,3 +232,17 @@ def test_a_sibling_that_has_missed_the_drop_is_not_elected_for_the_slot_that_was
     assert successor.view.myself.is_primary and sibling.view.myself.is_replica
     cluster.ask(successor, "CLUSTER", "ADDSLOTS", 0)
     cluster.run_until(cluster.is_settled, "the sibling follows the successor")
+
+
+def test_a_crash_does_not_revive_the_drop_of_a_slot_that_was_claimed_again():
+    cluster = Cluster(1, (1, 0, 0), **EVERYSEC, cluster_node_timeout=3000)
+    primary, replica = cluster.shards[0]
+    for subcommand in ("DELSLOTS", "ADDSLOTS"):
+        cluster.ask(primary, "CLUSTER", subcommand, 0)
+        cluster.run(1000)
+    replica.kill()
+    primary.kill()
+    replica.start()
+    cluster.run(1000)
+    cluster.ask(replica, "CLUSTER", "FAILOVER", "FORCE")
+    cluster.run_until(cluster.is_settled, "the replica serves all slots", patience_ms=5000)
