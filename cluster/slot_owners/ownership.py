@@ -107,13 +107,17 @@ def _record_dropped_claims(
     Why it matters: if the stale packet counted, the slot's old owner, or a replica elected in its place,
     would get the slot back without its keys.
     The rule: a missing slot counts only in a packet that was certainly sent after the owner's latest claim.
+    A greater epoch shows that on any link. Its drops must count at once, because we record that epoch.
     Why it ends: any other such packet makes us ask the owner.
     """
     if claimed & ~owner.slot_bits:
         owner.claimed_on = link.id
         owner.claimed_ms = context.now_ms
+        owner.claimed_epoch = max(owner.claimed_epoch, config_epoch)
     has_dropped = owner.slot_bits & ~claimed & ~context.view.unclaimed_bits
-    if has_dropped and config_epoch >= owner.config_epoch and not may_be_stale(context, owner, link):
+    if not has_dropped or config_epoch < owner.config_epoch:
+        return
+    if config_epoch > owner.claimed_epoch or not may_be_stale(context, owner, link):
         mark_unclaimed(context, owner, claimed)
 
 
@@ -161,7 +165,8 @@ def _resolve_claim(context: SlotContext, claimant: Node, config_epoch: int, clai
     if claimant is me:
         return
     view = context.view
-    if reclaimed := view.unclaimed_bits & claimant.slot_bits & claimed:
+    reclaimed = view.unclaimed_bits & claimant.slot_bits & claimed
+    if reclaimed and config_epoch >= claimant.config_epoch:  # an older epoch shows a late packet
         view.unclaimed_bits &= ~reclaimed
         context.persist(fsync=True)  # with a saved mark, a successor would leave the slot without an owner
     contested = claimed & ~claimant.slot_bits
@@ -378,6 +383,7 @@ def _accept_indirect_claim(context: SlotContext, node: Node, config_epoch: int, 
     if claimed & ~node.slot_bits:
         node.claimed_on = 0
         node.claimed_ms = context.now_ms
+        node.claimed_epoch = config_epoch
     _resolve_claim(context, node, config_epoch, claimed)
 
 

@@ -187,6 +187,8 @@ class Node:
     """When it last claimed slots that were new to us. Older packets must not take them away again."""
     claimed_on: int = 0
     """The ID of the link that carried that claim. 0 if another node reported it."""
+    claimed_epoch: int = 0
+    """The greatest config epoch of such a claim."""
     dropped_claim_ms: int = 0
     """When it last stopped claiming a slot that we have assigned to it."""
     awaits_first_slots: bool = False

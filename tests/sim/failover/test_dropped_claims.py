@@ -246,3 +246,24 @@ def test_a_crash_does_not_revive_the_drop_of_a_slot_that_was_claimed_again():
     cluster.run(1000)
     cluster.ask(replica, "CLUSTER", "FAILOVER", "FORCE")
     cluster.run_until(cluster.is_settled, "the replica serves all slots", patience_ms=5000)
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_a_drop_counts_if_it_comes_with_a_new_epoch_and_the_source_can_no_longer_be_asked(seed):
+    """The source's last packets arrive late. Those of its two links may come in either order."""
+    cluster = Cluster(seed, **EVERYSEC, cluster_require_full_coverage=False, cluster_node_timeout=15_000)
+    source, owner, observer = cluster.nodes
+    cluster.network.cut([owner.host], [observer.host])
+    delay = cluster.network.cut([source.host], [observer.host], one_way=True)
+    cluster.run(2500)
+    move_empty_slot_by_key(cluster, SLOT, source, owner)
+    cluster.ask(owner, "SET", KEY, "new")
+    cluster.network.cut([owner.host], [source.host])
+    cluster.ask(source, "CLUSTER", "BUMPEPOCH")
+    cluster.run(200)
+    source.kill()
+    owner.kill()
+    cluster.network.heal(delay)
+    cluster.run(500)
+    cluster.network.heal()
+    assert_owner_keeps_the_slot(cluster)
