@@ -15,7 +15,7 @@ from shoal.node.modules.time_series.managing import default_policy
 from shoal.node.modules.time_series.options import wrong_arity
 from shoal.node.modules.time_series.range_query import RangeParser
 from shoal.node.modules.time_series.ranges import read_range
-from shoal.node.modules.time_series.replies import by_key, encode_samples, labels_reply
+from shoal.node.modules.time_series.replies import encode_samples, labels_reply, rules_reply
 from shoal.node.modules.time_series.series import Series, as_series
 from shoal.plugin import Call, CommandError, Encodable, Reply, Status
 
@@ -76,7 +76,7 @@ def info(call: Call, key: bytes, *words: bytes) -> Reply:
         b"duplicatePolicy": Status(series.policy or default_policy(call)),
         b"labels": labels_reply(call, series.labels),
         b"sourceKey": None if series.source_series(call.db) is None else series.source,
-        b"rules": by_key(call, [(name, _describe_rule(bucket)) for name, bucket in rules.items()]),
+        b"rules": rules_reply(call, [(name, _describe_rule(bucket)) for name, bucket in rules.items()]),
         b"ignoreMaxTimeDiff": series.ignored_time,
         b"ignoreMaxValDiff": series.ignored_difference,
     }

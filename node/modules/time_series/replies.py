@@ -46,15 +46,17 @@ def labels_reply(call: Call, labels: Sequence[Sequence[bytes | None]]) -> Reply:
     return Pairs([(name, value) for name, value in labels]) if call.protocol == 3 else labels
 
 
-def by_key(call: Call, rows: Iterable[tuple[bytes, list[Reply]]]) -> Reply:
-    """A map in RESP3. In RESP2, an array of rows that begin with their keys."""
+def rules_reply(call: Call, rows: Iterable[tuple[bytes, list[Reply]]]) -> Reply:
+    """Return TS.INFO's compaction rules by destination: a map in RESP3, and an array of rows in RESP2."""
     return Pairs(list(rows)) if call.protocol == 3 else [[key, *row] for key, row in rows]
 
 
 def series_reply(
     resp: int, rows: Sequence[Sequence[Any]], after_labels: list[bytes], elements_after_labels: int = 1
 ) -> Reply:
-    """Like `by_key`, for rows that begin with a key and labels. `after_labels` has the rest of each, encoded.
+    """Return several series: a map by key in RESP3, and an array of rows in RESP2.
+
+    Each row begins with a key and labels. `after_labels` has the rest of each, encoded.
 
     The reply is built as bytes, because an `Encodable` in each row would cost more than reading it.
     """

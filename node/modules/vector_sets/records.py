@@ -22,7 +22,11 @@ Vector = NDArray[np.float32]
 
 MAX_DIMENSIONS = 65_536
 LINKS = 16
-"""A record names this many older elements that were nearest when it was added. See `stored_form.py`."""
+"""A record names this many older elements that were nearest when it was added.
+
+A save builds from them the graph that Redis needs in its files, because usearch does not show its own links
+(`stored_form.py`).
+"""
 TAIL = struct.Struct(f"<ffQ{LINKS}I")
 """Follows the code: the norm, the range of Q8, the id, and how much smaller the id of each link is, or 0."""
 _SCALE_BYTES = 8

@@ -235,6 +235,7 @@ class ClusterMode:
     def data_loaded(self) -> None:
         """Report the slots that have keys to the machine, after the dataset is loaded at startup.
 
+        A primary then takes those that are unassigned, and marks those of other nodes as importing.
         A replica that resumes from its snapshot also takes the snapshot's open slots. Those in nodes.conf may
         be older, and the replication stream will not repeat the difference. A primary propagates it instead.
         """
@@ -243,7 +244,7 @@ class ClusterMode:
             self.open_slots_copied(self._replication.loaded_open_slots)
         databases = self._context.keyspace.databases
         slots = tuple(sorted({slot for database in databases for slot in database.slots_in_use()}))
-        # Also without keys: an empty primary must go silent before a replica can send PSYNC.
+        # Also without keys: this runs the startup rules, by which an empty primary refuses PSYNC.
         self.step(DataLoaded(slots))
         self.update_gates()
 

@@ -171,6 +171,7 @@ class SharedUsers:
         repeated = {name for name in names if batch.repeats(USER, name)}
         existing = {name for name in names if name in self._acl.users}
         self._put({name: None for name in names if name not in repeated}, batch)
+        # Deleting a missing user must not count as a repetition on the next node, which would reply 1.
         batch.had_no_effect = {
             (USER, name) for name in names if name not in existing and name not in repeated
         }
