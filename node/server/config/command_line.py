@@ -132,9 +132,10 @@ def _is_name_only(arg: str) -> bool:
 
 
 def load_config(command_line: CommandLine, files: Files, defaults: str = "") -> Config:
-    """Read all sources of configuration in order, after `defaults`. Raises StartupStopped on any error.
+    """Read all sources of configuration in order, after `defaults`. Raises StartupStopped on an error.
 
-    `defaults` is the configuration lines in the environment variable SHOAL_DEFAULTS.
+    `defaults` is the configuration lines in the environment variable SHOAL_DEFAULTS. A line that may set a
+    plug-in's directive is only kept. `read_plug_in_lines` checks and applies it once the plug-ins are loaded.
     """
     config = Config()
     reader = ConfigReader(config, lambda pattern: _included(pattern, config.dir, files), awaits_plug_ins=True)

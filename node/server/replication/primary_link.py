@@ -527,7 +527,8 @@ class PrimaryLink:
     def resume_confirming(self) -> None:
         """Send a withheld confirmation as soon as it is allowed, because clients of the primary wait for it.
 
-        A replica withholds it while nodes.conf is unsaved, or until it has a new AOF after a full sync.
+        A replica withholds it while its promise is unsaved, or while its records vouch for outdated files.
+        With `appendfsync always`, it also waits for its new AOF after a full sync.
         """
         if not (self.is_connected and self.confirmation()):
             self._is_confirming = False

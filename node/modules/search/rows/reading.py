@@ -9,8 +9,8 @@ aside. At the end, the query runs again for those keys alone, on all shards.
 Why it is right: a key is either read or set aside, so it has at most one row. A later round reads its first
 batch without a pause after the matching, so each leaves fewer keys.
 
-For a cursor in a cluster, a shard also sets aside all that it cannot read in a moment. So the node that was
-asked holds keys instead of rows, and fetches the rows as the pages need them.
+For a cursor in a cluster, a shard also sets aside what remains after a fixed amount of work. So the node that
+was asked holds keys instead of rows, and fetches the rows as the pages need them.
 
 `ids` are the documents' numbers in the index, and a lower *serial* means an older document. `yield None` lets
 other clients run. `budget.work` is the work so far, and `budget.size` the memory that is held. `first` is the
