@@ -234,13 +234,15 @@ class AppendOnlyFile:
             self.server.blocked.end_wait(waiting, reply)
 
     def _must_wait(self) -> bool:
-        """Whether a running save, a hung disk or a suspended script prevents a rewrite.
+        """Whether a running save, a hung disk, or an unfinished script or transaction prevents a rewrite.
 
-        The script's writes so far would be in the base, and again in the increment. In durable mode, a
+        Their writes so far would be in the base, and again in the increment. In durable mode, a
         full sync can move the dataset backwards. So the rewrite also waits while nodes.conf or `boot_note.py`
         still claims that the files have every confirmed write (`may_confirm` is False).
         """
         server = self.server
+        if server.propagation.unit:  # CONFIG SET is running in a transaction that has written
+            return True
         is_busy = server.rdb.in_progress_since is not None or server.suspension.is_suspended
         return is_busy or server.context.disk_watch.is_hung or not server.replication.markers.may_confirm
 

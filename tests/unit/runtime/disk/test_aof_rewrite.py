@@ -93,6 +93,24 @@ async def test_a_rewrite_waits_for_a_transaction_and_for_a_save(
     await node.rewrite_done()
 
 
+async def test_a_transaction_that_turns_the_aof_on_is_stored_once(node: AofNode, tmp_path: Path) -> None:
+    """Its first writes are propagated only when it ends, so a base from before that must not have them."""
+    node.run("RPUSH", "jobs", "a", "b", "c")
+    node.run_all(
+        [
+            ("MULTI",),
+            ("LPOP", "jobs"),
+            ("CONFIG", "SET", "appendonly", "no"),
+            ("CONFIG", "SET", "appendonly", "yes"),
+            ("EXEC",),
+        ]
+    )
+    node.tick()
+    await node.rewrite_done()
+    assert node.server.aof.state is AofMode.ON
+    assert loaded(tmp_path).run("LRANGE", "jobs", 0, -1) == ["b", "c"]
+
+
 async def test_a_snapshot_waits_for_a_rewrite(node: AofNode) -> None:
     node.run("SET", "a", "1")
     node.run("BGREWRITEAOF")
