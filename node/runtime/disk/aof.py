@@ -12,6 +12,7 @@ import time
 from contextlib import ExitStack, suppress
 from typing import TYPE_CHECKING
 
+from shoal.node.persistence.aof_manifest import ManifestError
 from shoal.node.resp.replies import CommandError, Reply
 from shoal.node.runtime.disk.aof_appender import AofAppender, Clock, IncrementalFile, StartSoon
 from shoal.node.runtime.disk.aof_directory import AofDirectory
@@ -255,6 +256,7 @@ class AppendOnlyFile:
             if aof.unwritten_bytes:  # they would be in both the base and the new increment
                 raise OSError(0, f"{aof.unwritten_bytes} bytes could not be appended yet")
             self.directory.make_directory()
+            self._load_unused_manifest()
             rewrite = AofRewrite(self.server, self.directory, self.appender)
             writer = rewrite.start()
         except OSError as error:
@@ -275,6 +277,16 @@ class AppendOnlyFile:
             self.log.notice(hint)
         self._start_soon(lambda: self._run(rewrite))
         return True
+
+    def _load_unused_manifest(self) -> None:
+        """Read the manifest of an earlier run, if the node has started with the AOF off. Raises OSError.
+
+        The rewrite must know the old files, to delete them and to avoid their names. An increment that stayed
+        behind would be opened again at a later start, and its old writes would follow the new base.
+        """
+        if self.directory.manifest.is_empty:
+            with suppress(ManifestError):  # the rewrite replaces a damaged manifest
+                self.directory.load()
 
     def _append_pending(self) -> None:
         """Append the current turn's writes early, so that they precede what starts now."""

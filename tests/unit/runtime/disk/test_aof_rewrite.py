@@ -111,6 +111,21 @@ async def test_a_transaction_that_turns_the_aof_on_is_stored_once(node: AofNode,
     assert loaded(tmp_path).run("LRANGE", "jobs", 0, -1) == ["b", "c"]
 
 
+async def test_a_rewrite_with_the_aof_off_replaces_the_files_of_an_earlier_run(tmp_path: Path) -> None:
+    earlier = AofNode(tmp_path)
+    earlier.start()
+    earlier.run("MSET", "changed", "old", "deleted", "old")
+
+    without_aof = AofNode(tmp_path, FaultyDisk(), appendonly=False)
+    without_aof.run("SET", "changed", "new")
+    async with trio.open_nursery() as nursery:
+        without_aof.append_only.run_with(nursery.start_soon)
+        assert without_aof.run("BGREWRITEAOF") == STARTED
+
+    AofNode(tmp_path).start()
+    assert loaded(tmp_path).run("MGET", "changed", "deleted") == ["new", None]
+
+
 async def test_a_snapshot_waits_for_a_rewrite(node: AofNode) -> None:
     node.run("SET", "a", "1")
     node.run("BGREWRITEAOF")
