@@ -67,8 +67,9 @@ class Manifest:
         return (() if self.base is None else (self.base,)) + self.increments
 
     def with_increment(self, filename: str) -> Manifest:
-        """Append a new increment."""
-        number = self.last_increment + 1
+        """Append a new increment. Its name is none of those in the history, which are to be deleted."""
+        replaced = [file.sequence for file in self.history if file.name.endswith(".incr.aof")]
+        number = max([self.last_increment, *replaced]) + 1
         added = ManifestEntry(f"{filename}.{number}.incr.aof", number, FileKind.INCREMENT)
         return replace(self, increments=(*self.increments, added), last_increment=number)
 

@@ -126,6 +126,20 @@ async def test_a_rewrite_with_the_aof_off_replaces_the_files_of_an_earlier_run(t
     assert loaded(tmp_path).run("MGET", "changed", "deleted") == ["new", None]
 
 
+async def test_a_new_increment_does_not_take_the_name_of_a_history_file(
+    node: AofNode, tmp_path: Path
+) -> None:
+    """After a rewrite with the AOF off, only the history shows which numbers are in use."""
+    node.run("CONFIG", "SET", "aof-disable-auto-gc", "yes", "appendonly", "no")
+    node.run("BGREWRITEAOF")
+    await node.rewrite_done()
+
+    restarted = AofNode(tmp_path)
+    restarted.start()
+    restarted.run("SET", "later", "1")
+    assert loaded(tmp_path).run("GET", "later") == "1"
+
+
 async def test_a_snapshot_waits_for_a_rewrite(node: AofNode) -> None:
     node.run("SET", "a", "1")
     node.run("BGREWRITEAOF")
