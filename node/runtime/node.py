@@ -29,6 +29,7 @@ from shoal.cluster.effects import (
     TopologyChanged,
 )
 from shoal.cluster.events import PublishToCluster
+from shoal.node.resp.replies import CommandError
 from shoal.node.runtime.apply_config import register_node_hooks, register_tls_hooks
 from shoal.node.runtime.disk.aof import AppendOnlyFile
 from shoal.node.runtime.disk.disk_monitor import DiskMonitor
@@ -57,6 +58,7 @@ from shoal.node.runtime.process.trimming import Trimmer
 from shoal.node.runtime.shutdown import ShutdownSequence
 from shoal.node.runtime.system import SYSTEM, System
 from shoal.node.server.config.directive_types import DirectiveError
+from shoal.node.server.gate_checks import LOADING
 from shoal.node.server.server import Server
 from shoal.node.server.state.effects import (
     AbortShutdown,
@@ -334,9 +336,11 @@ class NodeRuntime:
             case RewriteAof(waiting):
                 self.append_only.begin_rewrite(waiting)
             case LoadSnapshot():
-                self._reload(partial(reload_rdb, self.server, self.log, self.snapshots, effect))
+                self._reload(
+                    partial(reload_rdb, self.server, self.log, self.snapshots, effect), effect.waiting
+                )
             case LoadAof(waiting):
-                self._reload(partial(reload_aof, self.server, self.log, self.append_only, waiting))
+                self._reload(partial(reload_aof, self.server, self.log, self.append_only, waiting), waiting)
             case RestartAof():
                 self.append_only.restart()
             case SaveSnapshot(waiting):
@@ -456,10 +460,22 @@ class NodeRuntime:
         await self.snapshots.run(save, waiting)
         self.reactor.finish_turn()
 
-    def _reload(self, load: Callable[[], Awaitable[None]]) -> None:
-        """Reload the dataset from disk. Commands get LOADING from now on, though the task starts later."""
+    def _reload(self, load: Callable[[], Awaitable[None]], waiting: Session) -> None:
+        """Reload the dataset from disk. Commands get LOADING from now on, though the task starts later.
+
+        The command of `waiting` has seen no load, but one may have begun since, in the same turn.
+        """
+        if self.server.loading:
+            self.server.blocked.end_wait(waiting, CommandError(LOADING))
+            return
         self.server.begin_loading()
-        self._start_task(load)
+        self.append_only.is_reloading = True
+
+        async def run() -> None:
+            await load()
+            self.append_only.is_reloading = False
+
+        self._start_task(run)
 
     def _start_task(self, work: Callable[[], Awaitable[None]]) -> None:
         """Run `work` in a new task, then finish a turn."""

@@ -54,6 +54,8 @@ class AppendOnlyFile:
         self.log = log
         self.directory = AofDirectory(server.config, disk or Disk())
         self.appender = AofAppender(server, log, self.directory.disk, clock)
+        self.is_reloading = False
+        """Whether DEBUG is loading the dataset, so that a base would have only a part of it."""
         self._clock = clock
         self._start_soon: StartSoon = lambda task: None
         self._rewrite: AofRewrite | None = None
@@ -235,13 +237,16 @@ class AppendOnlyFile:
             self.server.blocked.end_wait(waiting, reply)
 
     def _must_wait(self) -> bool:
-        """Whether a running save, a hung disk, or an unfinished script or transaction prevents a rewrite.
+        """Whether a save, a reload, a hung disk, or an unfinished script or transaction prevents a rewrite.
 
-        Their writes so far would be in the base, and again in the increment. In durable mode, a
-        full sync can move the dataset backwards. So the rewrite also waits while nodes.conf or `boot_note.py`
-        still claims that the files have every confirmed write (`may_confirm` is False).
+        The writes that such a script or transaction has made would be in the base, and again in the
+        increment. In durable mode, a full sync can move the dataset backwards. So the rewrite also waits
+        while nodes.conf or `boot_note.py` still claims that the files have every confirmed write
+        (`may_confirm` is False).
         """
         server = self.server
+        if self.is_reloading:
+            return True
         if server.propagation.unit:  # CONFIG SET is running in a transaction that has written
             return True
         is_busy = server.rdb.in_progress_since is not None or server.suspension.is_suspended

@@ -36,6 +36,8 @@ if TYPE_CHECKING:
     from shoal.cluster.state.saved import SavedConfig
     from shoal.cluster.state.stop_records import CleanStop
 
+REWRITE_POLL_SECONDS = 0.01
+
 
 async def load_at_startup(server: Server, log: Log, aof: AppendOnlyFile, saved: SavedConfig | None) -> None:
     """Load the AOF if it is enabled, otherwise the snapshot. Raises LoadingFailed or RdbError."""
@@ -156,6 +158,8 @@ async def _load_in_slices(loading: Slices[object], server: Server, system: Syste
 async def reload_aof(server: Server, log: Log, aof: AppendOnlyFile, waiting: Session) -> None:
     """DEBUG LOADAOF: replace the dataset with the AOF's, as a restart would."""
     reply: Reply = OK
+    while server.aof.rewriting_since is not None:  # it would delete the files while they are being loaded
+        await aof.directory.disk.system.sleep(REWRITE_POLL_SECONDS)
     aof.flush()
     server.keyspace.flush()
     server.keyspace.functions = ()

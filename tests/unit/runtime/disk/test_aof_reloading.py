@@ -1,0 +1,74 @@
+"""DEBUG LOADAOF beside a rewrite, and beside another load."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from pathlib import Path
+from unittest.mock import Mock
+
+import pytest
+import trio
+
+from tests.unit.runtime.disk.aof_node import AofNode, loaded
+from tests.unit.runtime.disk.faulty_disk import FaultyDisk
+
+WRITES = 500
+
+
+@pytest.fixture
+async def node(tmp_path: Path) -> AsyncIterator[AofNode]:
+    """A node whose AOF loads in several slices."""
+    node = AofNode(
+        tmp_path, FaultyDisk(), enable_debug_command="yes", loading_process_events_interval_bytes=1024
+    )
+    node.start()
+    node.run_all([("INCR", "counter")] * WRITES)
+    async with trio.open_nursery() as nursery:
+        node.append_only.run_with(nursery.start_soon)
+        node.node.nursery = nursery
+        node.node.reactor = Mock(finish_turn=node.node.perform_effects)
+        yield node
+
+
+async def loading_done(node: AofNode) -> None:
+    while node.server.loading:
+        await trio.lowlevel.checkpoint()
+
+
+async def test_of_two_loads_in_one_turn_the_second_is_refused(node: AofNode) -> None:
+    other = node.server.connect("127.0.0.1:3", "127.0.0.1:2")
+    node.server.receive(other, b"DEBUG LOADAOF\r\n")
+    assert str(node.run("DEBUG", "LOADAOF")).startswith("LOADING ")
+    await loading_done(node)
+    assert node.run("GET", "counter") == str(WRITES)
+
+
+async def test_a_rewrite_waits_for_the_load(node: AofNode, tmp_path: Path) -> None:
+    """Its base would have only the keys that are loaded so far."""
+    node.run_all([("MULTI",), ("BGREWRITEAOF",), ("EXEC",), ("DEBUG", "LOADAOF")])
+    await trio.lowlevel.checkpoint()
+    node.tick()
+    assert node.server.loading
+    assert node.server.aof.rewrites == 0
+
+    await loading_done(node)
+    node.tick()
+    await node.rewrite_done()
+    assert node.server.aof.rewrites == 1
+    assert loaded(tmp_path).run("GET", "counter") == str(WRITES)
+
+
+async def test_the_load_waits_for_a_running_rewrite(node: AofNode) -> None:
+    """The rewrite would delete files that the load has yet to read."""
+    node.run("CONFIG", "SET", "rdb-key-save-delay", 10_000_000)
+    node.run("BGREWRITEAOF")
+    node.run("DEBUG", "LOADAOF")
+    for _ in range(WRITES):
+        await trio.lowlevel.checkpoint()
+    is_waiting = node.server.loading
+
+    node.server.config.rdb_key_save_delay = 0
+    await loading_done(node)
+    assert is_waiting
+    assert node.reply() == "OK"
+    assert node.run("GET", "counter") == str(WRITES)
