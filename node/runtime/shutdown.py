@@ -83,6 +83,8 @@ class ShutdownSequence:
         """Runs a function in a new task, then finishes a turn."""
         self._signaled: Shutdown | None = None
         """A signal's request, until the next tick."""
+        self._has_had_signal = False
+        """Whether a signal has asked for the shutdown, so that a SIGINT is the second one."""
         self._request: Shutdown | None = None
         """The shutdown in progress."""
         self._stage: _Stage | None = None
@@ -134,10 +136,14 @@ class ShutdownSequence:
         """Start the shutdown at the next tick. A second signal skips the wait for replicas."""
         now = request.now or self._request is not None
         self._signaled = replace(request, now=now)
+        self._has_had_signal = True
 
     def _exit_during_save(self) -> bool:
-        """On SIGINT, exit without finishing the last AOF or snapshot. Return False in any other stage."""
-        if self._stage not in (_Stage.AOF, _Stage.SNAPSHOT):
+        """On SIGINT after another signal, exit without finishing the last AOF or snapshot.
+
+        Returns False in any other stage, and for the first signal.
+        """
+        if not self._has_had_signal or self._stage not in (_Stage.AOF, _Stage.SNAPSHOT):
             return False
         self.log.warning("You insist... exiting now.")
         self.snapshots.abort()
@@ -347,6 +353,7 @@ class ShutdownSequence:
     def _cancel(self, error: str = FAILED) -> None:
         """Keep running: fail the waiting SHUTDOWN commands and resume paused clients."""
         self._signaled = self._request = self._stage = None
+        self._has_had_signal = False
         self.server.rdb.has_final_snapshot = False
         self.server.pause.shutdown_is_pending = False
         self.server.pause.shutdown_until_ms = 0

@@ -60,6 +60,18 @@ def test_a_second_sigint_exits_at_once_and_keeps_the_old_snapshot(node: Node) ->
     assert node.ask("DBSIZE") == KEYS - 1
 
 
+def test_a_first_sigint_lets_the_save_of_a_shutdown_command_finish(node: Node) -> None:
+    assert node.process is not None
+    with asked(node, "SHUTDOWN"):
+        wait_until(lambda: is_saving(node), "it saves")
+        node.process.send_signal(signal.SIGINT)
+        wait_until(lambda: "Received SIGINT" in node.log, "the signal is logged")
+        with asked(node, "CONFIG", "SET", "rdb-key-save-delay", "0"):
+            node.process.wait(DEADLINE_SECONDS)
+    node.start()
+    assert node.ask("DBSIZE") == KEYS
+
+
 def test_the_final_save_allows_reads_and_can_be_aborted(node: Node) -> None:
     with asked(node, "SHUTDOWN") as ending, asked(node, "CLIENT", "ID"):
         wait_until(lambda: is_saving(node), "it saves")
