@@ -116,6 +116,8 @@ class ShutdownSequence:
             self._handover = None
         elif not request.force:
             return
+        if request.save is None and self._request is not None and self._request.save:
+            request = replace(request, save=True)  # only NOSAVE revokes an earlier SAVE
         self._request = request
         self._advance(request)
 

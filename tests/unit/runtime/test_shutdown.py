@@ -1,0 +1,44 @@
+"""Requests that arrive while a shutdown is in progress."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from unittest.mock import Mock
+
+import pytest
+
+from shoal.node.runtime.shutdown import ShutdownSequence
+from shoal.node.server.obligations import Obligations
+from tests.unit.runtime.disk.aof_node import AofNode
+
+
+@pytest.fixture
+def runtime() -> Mock:
+    """Records what the shutdown asks of the runtime."""
+    return Mock()
+
+
+@pytest.fixture
+def node(tmp_path: Path, runtime: Mock) -> AofNode:
+    """A node with an AOF and without save points."""
+    node = AofNode(tmp_path)
+    node.start()
+    node.node.shutdown = ShutdownSequence(
+        node.server, node.node.log, runtime.snapshots, runtime.sync_aof, runtime.stop, runtime.start
+    )
+    return node
+
+
+def send_from_another_client(node: AofNode, command: bytes) -> None:
+    """Run a command, and leave its effects to the end of the next `AofNode.run`."""
+    node.server.receive(node.server.connect("127.0.0.1:3", "127.0.0.1:2"), command + b"\r\n")
+
+
+@pytest.mark.parametrize(("options", "saves"), [(["NOW"], True), (["NOW", "NOSAVE"], False)])
+def test_only_nosave_revokes_the_save_of_a_waiting_shutdown(
+    node: AofNode, runtime: Mock, monkeypatch: pytest.MonkeyPatch, options: list[str], saves: bool
+) -> None:
+    monkeypatch.setattr(Obligations, "owes_replicas", True)
+    send_from_another_client(node, b"SHUTDOWN SAVE")
+    node.run("SHUTDOWN", *options)
+    assert runtime.snapshots.begin.called == saves
