@@ -88,6 +88,8 @@ class ShutdownSequence:
         self._request: Shutdown | None = None
         """The shutdown in progress."""
         self._stage: _Stage | None = None
+        self._has_stopped = False
+        """Whether the exit is certain. Commands may still run until the node's tasks have ended."""
         self._handover: Handover | None = None
         self._proxy_until_ms = 0
         self._replicas_until_ms = 0
@@ -172,7 +174,12 @@ class ShutdownSequence:
         return needs_snapshot and not self.server.rdb.can_snapshot
 
     def abort(self, session: Session) -> None:
-        """Cancel the scheduled or running shutdown for SHUTDOWN ABORT, and reply to `session`."""
+        """Cancel the scheduled or running shutdown for SHUTDOWN ABORT, and reply to `session`.
+
+        Once the node has stopped, there is no reply. Writes must stay paused, because its files are final.
+        """
+        if self._has_stopped:
+            return
         if not self.has_begun:
             self.server.blocked.end_wait(session, CommandError("ERR No shutdown in progress."))
             return
@@ -304,6 +311,7 @@ class ShutdownSequence:
 
     def stop(self) -> None:
         """Stop the node once everything is saved."""
+        self._has_stopped = True
         if self.server.durable is not None:
             self.server.durable.stop()  # a restart checks its files against the position in nodes.conf
         elif self.server.cluster is not None:

@@ -42,3 +42,10 @@ def test_only_nosave_revokes_the_save_of_a_waiting_shutdown(
     send_from_another_client(node, b"SHUTDOWN SAVE")
     node.run("SHUTDOWN", *options)
     assert runtime.snapshots.begin.called == saves
+
+
+def test_an_abort_that_comes_too_late_resumes_no_writes(node: AofNode, runtime: Mock) -> None:
+    send_from_another_client(node, b"SHUTDOWN")
+    assert node.run_all([("SHUTDOWN", "ABORT"), ("SET", "late", "1")]) == [None, None]
+    assert runtime.stop.called
+    assert node.server.pause.holds(is_write=True)
