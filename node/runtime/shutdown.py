@@ -202,6 +202,8 @@ class ShutdownSequence:
         elif self._stage is _Stage.SNAPSHOT and self.server.context.disk_watch.is_hung:
             self.snapshots.abort()
             self._end_final_save(request, is_saved=False)
+        elif self._stage is _Stage.ELECTION and self.server.obligations.owes_aof and not request.force:
+            self._stage = _Stage.AOF  # CONFIG SET has enabled it meanwhile
         elif self._stage is _Stage.ELECTION:
             self._await_elections()
 

@@ -49,3 +49,22 @@ def test_an_abort_that_comes_too_late_resumes_no_writes(node: AofNode, runtime: 
     assert node.run_all([("SHUTDOWN", "ABORT"), ("SET", "late", "1")]) == [None, None]
     assert runtime.stop.called
     assert node.server.pause.holds(is_write=True)
+
+
+def test_an_aof_that_is_enabled_during_the_wait_for_an_election_is_written_before_the_exit(
+    node: AofNode, runtime: Mock, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A restart with `appendonly yes` would ignore the snapshot."""
+    node.run("CONFIG", "SET", "appendonly", "no")
+    monkeypatch.setattr(Obligations, "owes_election_result", True)
+    send_from_another_client(node, b"SHUTDOWN")
+    node.run("PING")
+    assert node.run("CONFIG", "SET", "appendonly", "yes") == "OK"
+
+    monkeypatch.setattr(Obligations, "owes_election_result", False)
+    node.node.shutdown.tick()
+    assert not runtime.stop.called
+
+    node.append_only.replace()
+    node.node.shutdown.tick()
+    assert runtime.stop.called
