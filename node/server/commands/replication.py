@@ -142,7 +142,7 @@ def failover(session: ServerSession, *options: bytes) -> Reply:
         raise CommandError("ERR FAILOVER with force option requires both a timeout and target HOST and IP.")
     if target is not None:
         current.check_target(target)
-    current.begin(target, timeout_ms, force=force)
+    current.begin(target, timeout_ms, force=force, in_exec=session.in_exec)
     return OK
 
 

@@ -56,15 +56,20 @@ class CoordinatedFailover:
         self._deadline_ms: int | None = None
         self._force = False
 
-    def begin(self, target: Address | None, timeout_ms: int | None, *, force: bool) -> None:
-        """Pause writes and wait for `target`, or any replica, to catch up."""
+    def begin(self, target: Address | None, timeout_ms: int | None, *, force: bool, in_exec: bool) -> None:
+        """Pause writes and wait for `target`, or any replica, to catch up.
+
+        The writes of a transaction advance the offset only when it ends. So inside one (`in_exec`), a replica
+        that lacks them would look caught up, and the handover is left to a later `tick`.
+        """
         self.state = FailoverState.WAITING
         self._target = target
         self._force = force
         self._deadline_ms = None if timeout_ms is None else self._context.keyspace.steady_ms + timeout_ms
         self._context.gates.pause.failover_until_ms = UNTIL_IT_ENDS
         self._notice(f"FAILOVER requested to {_format(target)}." if target else "FAILOVER requested.")
-        self.tick()
+        if not in_exec:
+            self.tick()
 
     def check_target(self, target: Address) -> None:
         """Raise CommandError unless an online replica has this address."""
@@ -78,6 +83,8 @@ class CoordinatedFailover:
         """Hand over if a replica has caught up, and enforce the timeout. Also runs after each ACK."""
         if self.state is not FailoverState.WAITING:
             return
+        if self._context.gates.is_script_suspended:
+            return  # it may belong to the transaction that has begun this failover
         if self._deadline_ms is not None and self._context.keyspace.steady_ms >= self._deadline_ms:
             if self._force and self._target is not None:
                 self._notice(f"Failover to {_format(self._target)} time out exceeded, failing over.")

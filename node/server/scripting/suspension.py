@@ -82,9 +82,14 @@ class Suspension:
 
     @property
     def wants_turn(self) -> bool:
-        """Whether the suspended command is ready to resume. A failover holds it (see demotion.py)."""
+        """Whether the suspended command is ready to resume.
+
+        A failover in a cluster holds it (see demotion.py). The FAILOVER command waits for its end instead.
+        """
         if self._session is None or self._is_waiting:
             return False
+        if self._context.cluster is None:
+            return True
         return not (self._context.gates.pause.failover_until_ms and self.may_write())
 
     @property
