@@ -91,6 +91,14 @@ class DisklessTransfer:
         self._limit = CopyLimit(context, CopyJob.FULL_SYNC)
         context.keyspace.copies.add(self, CopyJob.FULL_SYNC)
 
+    def accepts(self, replica: Replica) -> bool:
+        """Whether a replica can join: nothing is sent yet, and the writes since the snapshot are retained.
+
+        The backlog does not retain them for a client that wants only the snapshot, such as a backup tool.
+        """
+        are_retained = any(other.next_offset is not None for other in self.replicas)
+        return self.can_be_joined and (are_retained or replica.wants_snapshot_only)
+
     @property
     def held_bytes(self) -> int:
         """The memory of the parts that wait for the replicas, here and in their output, which they share."""

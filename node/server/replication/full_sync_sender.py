@@ -156,7 +156,7 @@ class FullSyncSender:
             self._needs_padding(replica),
         )
         for transfer in self.diskless:
-            if transfer.can_be_joined and transfer.options == options and self._has_all_imports(transfer):
+            if transfer.accepts(replica) and transfer.options == options and self._has_all_imports(transfer):
                 self._notice("Waiting for end of BGSAVE for SYNC")
                 self._join(transfer, replica)
                 return

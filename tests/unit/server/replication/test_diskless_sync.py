@@ -52,7 +52,7 @@ class Primary:
         self.server.receive(self.client, encode_command(argv))
         self.client.out.clear()
 
-    def turns(self, count: int, *replicas: Replica, ms: int = 100) -> None:
+    def turns(self, count: int, *replicas: FakeReplica, ms: int = 100) -> None:
         """Run `count` turns. The given replicas read after each."""
         for _ in range(count):
             self.now_ms += ms
@@ -161,6 +161,22 @@ def test_a_filtered_replica_gets_its_own_snapshot() -> None:
     assert whole.has_all
     assert primary.server.statistics.snapshots_begun == 2
     assert VALUE not in b"".join(other.out)
+
+
+def test_a_replica_does_not_join_a_snapshot_whose_later_writes_have_left_the_backlog() -> None:
+    primary = Primary(delay=0)
+    primary.server.config.repl_backlog_size = 16 * 1024
+    backup = FakeReplica(primary.server, 7001, b"rdb-only", b"1")
+    for number in range(KEYS):
+        primary.write(b"SET", b"late:%d" % number, VALUE)
+    replica = Replica(primary)
+    primary.turns(300, backup, replica)
+    assert replica.has_all
+    replica.acknowledge()
+    primary.write(b"SET", b"last", b"after the sync")
+    primary.turns(20, replica)
+    assert b"after the sync" in replica.stream
+    assert (replica.snapshot + replica.stream).count(b"late:") == KEYS
 
 
 @pytest.mark.parametrize("is_last", [True, False])
