@@ -111,6 +111,7 @@ class FullSyncReceiver:
         self._psync_server.disconnect_replicas()
         context.keyspace.adopt(self._keyspace)
         self._keyspace.close()
+        self._aof.synced_offset = 0  # it belongs to the old history, even if the AOF is off now
         if context.config.appendonly:
             self._aof.suspend()
             context.effects.append(RestartAof())

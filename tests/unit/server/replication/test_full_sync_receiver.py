@@ -8,6 +8,7 @@ import pytest
 
 from shoal.node.resp.writer import encode_command
 from shoal.node.server.commands.monitoring.info_sections import info_text
+from shoal.node.server.persistence.aof_state import AofMode
 from tests.unit.garbage import cyclic_garbage
 from tests.unit.server.replication.pair import Pair, contents, linked_pair
 
@@ -116,3 +117,19 @@ def test_a_lost_link_leaves_nothing_for_the_garbage_collector() -> None:
 def test_a_full_sync_leaves_nothing_for_the_garbage_collector(end: Callable[[Pair], None]) -> None:
     pair = unrelated_pair("disabled")
     assert cyclic_garbage(lambda: end(pair)) == set()
+
+
+def test_an_aof_that_was_off_during_a_full_sync_reports_no_offset_of_the_old_dataset() -> None:
+    pair = Pair()
+    aof = pair.replica.aof
+    aof.record(AofMode.ON, recording=True)
+    aof.mark_synced(appended=100, offset=1_000_000)
+    aof.record(AofMode.OFF, recording=False)
+    pair.replica.follow_primary("127.0.0.1", 6379)
+    pair.catch_up()
+    aof.record(AofMode.ON, recording=True)
+    pair.write(b"SET", b"key", b"never fsynced")
+    pair.catch_up()
+    stream = pair.primary.replication.stream
+    assert stream.count_acknowledged(pair.client.write_offset) == 1
+    assert stream.count_fsynced(pair.client.write_offset) == 0
