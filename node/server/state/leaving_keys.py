@@ -98,9 +98,13 @@ def _waits_for_migrate(gates: Gates, commands: Commands) -> bool:
     """Whether the commands may write a key in flight.
 
     If they may write any key, new MIGRATEs are held too.
+
+    A transaction with a write and a script also waits for all keys. The script may be suspended, and a
+    MIGRATE that ends meanwhile propagates its deletion first. An earlier SORT with STORE may have read that
+    key through a pattern, and would then store another result on the replicas.
     """
     keys = keys_to_write(commands)
-    if keys is ANY_KEY:
+    if keys is ANY_KEY or (keys and any(entry.script_at for entry, _ in commands)):
         gates.holds_migrate = True
         return True
     return not gates.migrating_keys.isdisjoint(keys)

@@ -99,6 +99,7 @@ def test_a_writer_waits_until_the_key_is_released(source, setup, writer):
         "PUBLISH k news",
         "MULTI; GET k; SET other 1; EXEC",
         "EVAL_RO \"return redis.call('GET', 'k')\" 0",
+        "MULTI; GET k; EVAL_RO 'return 1' 0; EXEC",
         "EVAL \"#!lua flags=no-writes\nreturn redis.call('GET', 'k')\" 0",
         "DEBUG RELOAD",
     ],
@@ -120,6 +121,17 @@ def test_a_queued_function_may_be_replaced_by_one_that_writes(source):
     assert send(client, "EXEC").received() == ["OK", "QUEUED"]
     source.arrive(request)
     assert client.received() == [[3]] and client("GET", "k") == "new"
+
+
+def test_a_transaction_that_writes_is_not_suspended_while_a_key_is_in_flight(source):
+    """Its SORT would be propagated after the deletion of the key that it has read."""
+    source.run("SET w1 v; RPUSH ids 1")
+    request = source.migrate("w1")
+    client = send(source.client(), "MULTI; SORT ids GET w* STORE out; EVAL_RO 'return 1' 0; EXEC")
+    assert client.received() == ["OK", "QUEUED", "QUEUED"]
+    source.arrive(request)
+    assert client.received() == [[1, 1]]
+    assert client("LRANGE", "out", 0, -1) == [""]
 
 
 @pytest.mark.parametrize("command", ["DEBUG POPULATE 1", "DEBUG RELOAD NOSAVE", "DEBUG LOADAOF"])
