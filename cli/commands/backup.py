@@ -9,15 +9,17 @@ from pathlib import Path
 
 import trio
 
-from shoal.cli.backup_files import NODES_FILE, SNAPSHOT_PATTERN, holds_backup, snapshot_name
+from shoal.cli.backup_files import NODES_FILE, SNAPSHOT_PATTERN, find_snapshots, holds_backup, snapshot_name
 from shoal.cli.backup_moment import MomentMissedError, save_one_moment
 from shoal.cli.console.output import Json, Printer
+from shoal.cli.console.wording import count
 from shoal.cli.errors import CliError, ReplyError, UnavailableError
 from shoal.cli.json_files import write_json
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Credentials
 from shoal.cli.network.snapshot_download import save_snapshot
 from shoal.cli.repair.successors import missing_targets
+from shoal.cli.restore_plan import owned_slots
 from shoal.cli.tasks import for_each
 from shoal.cli.topology.discovery import open_cluster
 from shoal.cli.topology.health import Health, check_slots
@@ -153,10 +155,8 @@ class Backup:
     async def _attempt(self, placement: Placement) -> dict[str, int] | None:
         """Save all primaries once. Return the file sizes, or None if keys have moved meanwhile."""
         view = self.view
-        if (missing := _missing_owners(view)) and holds_backup(self._directory):
-            raise CliError(
-                f"{missing[0]} does not answer, so the backup in {self._directory} was not replaced"
-            )
+        if holds_backup(self._directory) and (problem := _why_incomplete(view, self._directory)):
+            raise CliError(f"{problem}, so the backup in {self._directory} was not replaced")
         addresses = {snapshot_name(node.address, node.id): node.address for node in view.primaries}
         paths = {name: self._directory / f"{name}.new" for name in addresses}
         try:
@@ -229,6 +229,20 @@ def _gave_up() -> CliError:
         "keys keep moving or a primary has failed, so nothing was saved; run this again after the reshard or "
         "the failover"
     )
+
+
+def _why_incomplete(view: Topology, directory: Path) -> str:
+    """Return why a new backup may lack keys that the one in `directory` has, or an empty string."""
+    if missing := _missing_owners(view):
+        return f"{missing[0]} does not answer"
+    targets = missing_targets(view)
+    for lost in view.unreachable:
+        if lost.entry.id in targets:
+            return f"keys were moving to {lost}, which does not answer"
+    with suppress(CliError):  # a damaged backup may be replaced
+        if unowned := owned_slots(find_snapshots(directory)) & ~view.claimed_bits:
+            return f"the cluster of {view.seed} has no owner for {count(unowned.bit_count(), 'slot')}"
+    return ""
 
 
 def _missing_owners(view: Topology) -> list[str]:

@@ -85,6 +85,27 @@ def test_a_key_that_moves_within_an_open_slot_is_saved(pair, tmp_path):
     assert restored(tmp_path) == b"value"
 
 
+def test_a_node_that_has_left_the_cluster_replaces_no_backup(pair, tmp_path):
+    target = pair.nodes[1]
+    assert shoal("backup", f"{target.host}:{target.port}", tmp_path).status == 0
+    ask(target, "CLUSTER", "RESET", "HARD")
+    refused = shoal("backup", f"{target.host}:{target.port}", tmp_path, "--replace")
+    assert refused.status == 1 and "was not replaced" in refused.err
+    assert restored(tmp_path) == b"value"
+
+
+def test_no_backup_is_replaced_while_the_target_of_moved_keys_is_down(pair, tmp_path):
+    source, target = pair.nodes
+    pair.reshard(to=source, slots=range(8192, 16384))
+    assert back_up(pair, tmp_path).status == 0
+    open_slot(source, target)
+    migrate(source, target)
+    pair.kill(target)
+    refused = back_up(pair, tmp_path)
+    assert refused.status == 1 and "was not replaced" in refused.err
+    assert restored(tmp_path) == b"value"
+
+
 def test_the_successor_of_a_primary_that_dies_is_saved(tmp_path):
     config = CONFIG | {"cluster-fast-failover": "no"}  # an election would race with the takeover
     with Cluster(primaries=2, replicas=1, config=config) as cluster:
