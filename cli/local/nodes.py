@@ -99,8 +99,11 @@ class LocalNodes:
             _convert_to_plain(node_dir)
         values = effective_values(node_dir, self._command.directives, self._command.include_folder)
         old = Storage.of(node_dir, self._cluster.directives, self._cluster.include_folder)
-        if self._cluster.formed and (wanted := plan_aof_switch(old, Storage.from_values(node_dir, values))):
+        new = Storage.from_values(node_dir, values)
+        if self._cluster.formed and (wanted := plan_aof_switch(old, new)):
             self.aof_switches[port] = wanted
+        elif not new.uses_aof and new.manifest.exists():
+            new.off_marker.touch()  # an edit of server.conf may turn the AOF on again
         location = {
             "port": str(port),
             "bind": self._cluster.listens_on,

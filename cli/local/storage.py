@@ -18,6 +18,7 @@ from shoal.cli.local.directives import effective_values
 from shoal.cli.local.state import CONFIG_FILE
 
 UNUSED_AOF_SUFFIX = ".unused-"
+ON_SIGTERM = "shutdown-on-sigterm"
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,6 +30,8 @@ class Storage:
     aof_folder: Path
     aof_name: str
     nodes_file: Path
+    skips_final_save: bool
+    """Whether SIGTERM saves no snapshot, only because there are no save rules."""
 
     @classmethod
     def of(cls, node_dir: Path, directives: Sequence[str], include_folder: str = "") -> Storage:
@@ -43,6 +46,7 @@ class Storage:
             folder / values.get("appenddirname", "appendonlydir"),
             values.get("appendfilename", "appendonly.aof"),
             folder / values.get("cluster-config-file", CONFIG_FILE),
+            values.get("save") == "" and values.get(ON_SIGTERM, "default").lower() == "default",
         )
 
     @property
@@ -54,6 +58,7 @@ class Storage:
         """The file that marks the AOF as outdated.
 
         The node creates it when its AOF is turned off, and removes it when the AOF is complete again.
+        The tool creates it when it starts a node without its AOF.
         """
         return self.aof_folder / f"{self.aof_name}.off"
 
@@ -71,11 +76,13 @@ class Storage:
             return self.has_aof or None
         if not self.manifest.exists():
             return self.uses_aof and self.has_aof
-        if self.uses_aof and not self.off_marker.exists():
-            return True
-        # CONFIG SET may have turned the AOF on or off, or an earlier run may have left it behind.
         saved = self.snapshot.stat().st_mtime_ns
-        return any(path.stat().st_mtime_ns > saved for path in self.aof_folder.glob("*.incr.aof"))
+        increments = list(self.aof_folder.glob("*.incr.aof"))
+        if self.uses_aof and not self.off_marker.exists():
+            # BGREWRITEAOF writes no increment while the AOF is off.
+            return bool(increments) or self.manifest.stat().st_mtime_ns > saved
+        # CONFIG SET may have turned the AOF on or off, or an earlier run may have left it behind.
+        return any(path.stat().st_mtime_ns > saved for path in increments)
 
 
 def plan_aof_switch(old: Storage, new: Storage) -> Storage | None:
@@ -97,5 +104,14 @@ def plan_aof_switch(old: Storage, new: Storage) -> Storage | None:
 
 
 def start_directives(wanted: Storage | None) -> list[str]:
-    """Return the `appendonly` with which a node loads its data, before it is switched to `wanted`."""
-    return [] if wanted is None else ["--appendonly", "no" if wanted.uses_aof else "yes"]
+    """Return the persistence with which a node loads its data, before it is switched to `wanted`.
+
+    The node accepts writes before the switch. If that never comes, a stop must still save them.
+    A save rule would do that too, but the node could share it with the cluster.
+    """
+    if wanted is None:
+        return []
+    if not wanted.uses_aof:
+        return ["--appendonly", "yes"]
+    final_save = [f"--{ON_SIGTERM}", "save"] if wanted.skips_final_save else []
+    return ["--appendonly", "no", *final_save]

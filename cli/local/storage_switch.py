@@ -8,7 +8,7 @@ import time
 import trio
 
 from shoal.cli.errors import CliError, ReplyError
-from shoal.cli.local.storage import UNUSED_AOF_SUFFIX, Storage
+from shoal.cli.local.storage import ON_SIGTERM, UNUSED_AOF_SUFFIX, Storage
 from shoal.cli.network.client import Client
 from shoal.cli.tasks import POLL_SECONDS
 from shoal.cli.topology.discovery import expect_text
@@ -21,6 +21,9 @@ async def switch_aof(link: Client, wanted: Storage) -> None:
     if wanted.uses_aof:
         await link.call("CONFIG", "SET", "appendonly", "yes")
         await _wait_for_aof(link)
+        wanted.off_marker.unlink(missing_ok=True)  # only Shoal removes it by itself
+        if wanted.skips_final_save:  # see `start_directives`
+            await link.call("CONFIG", "SET", ON_SIGTERM, "default")
         return
     await _save(link)  # if the node cannot save, it keeps its AOF
     await link.call("CONFIG", "SET", "appendonly", "no")

@@ -7,6 +7,7 @@ import shutil
 
 import pytest
 
+from shoal.cli.commands import up
 from shoal.cli.errors import CliError
 from shoal.cli.local.directives import merge, without_secrets
 from shoal.cli.local.state import load_state, require_state
@@ -20,6 +21,7 @@ from tests.cli.local.local_clusters import (
     node_timeout,
 )
 from tests.cli.local.local_clusters import local as local
+from tests.processes.nodes import wait_until
 
 pytestmark = pytest.mark.processes
 
@@ -57,6 +59,48 @@ def test_a_restart_keeps_the_keys_when_the_configuration_file_turns_the_aof_on(l
         file.write("appendonly yes\n")
     assert local.on_node("restart").status == 0
     assert (local.ask("GET", "key"), local.ask("INFO")["aof_enabled"]) == ("value", 1)
+
+
+def configure(local, line: str) -> None:
+    with (local.home / "server.conf").open("a") as file:
+        file.write(f"{line}\n")
+
+
+def test_an_aof_that_the_configuration_file_turned_off_is_not_loaded_when_it_turns_it_on_again(local):
+    local.succeeds("up", *ALONE)
+    for count, value in enumerate(["yes", "no", "yes"], 1):
+        assert local.ask("INCR", "starts") == count
+        configure(local, f"appendonly {value}")
+        assert local.on_node("restart").status == 0
+    assert (local.ask("GET", "starts"), local.ask("INFO")["aof_enabled"]) == ("3", 1)
+    assert not list(local.home.rglob("*.off"))
+
+
+def test_the_aof_of_a_single_rewrite_is_not_loaded_over_a_newer_snapshot(local):
+    local.succeeds("up", *ALONE)
+    local.ask("BGREWRITEAOF")
+    wait_until(lambda: not local.ask("INFO")["aof_rewrite_in_progress"], "the end of the rewrite")
+    local.ask("SET", "key", "value")
+    configure(local, "appendonly yes")
+    assert local.on_node("restart").status == 0
+    assert (local.ask("GET", "key"), local.ask("INFO")["aof_enabled"]) == ("value", 1)
+
+
+def test_a_start_that_fails_before_the_aof_is_on_keeps_the_writes_since(local, monkeypatch):
+    async def write_and_fail(link, wanted):
+        await link.call("INCR", "count")
+        raise CliError("interrupted")
+
+    local.succeeds("up", *ALONE)
+    local.ask("INCR", "count")
+    local.succeeds("down")
+    with monkeypatch.context() as patch:
+        patch.setattr(up, "switch_aof", write_and_fail)
+        assert "interrupted" in local.fails("up", "--detach", *AOF, "--save", "")
+    local.succeeds("up", "--detach", *AOF, "--save", "")
+    assert local.ask("GET", "count") == "2"
+    with client(local.address(0)) as connection:
+        assert connection.config_get("shutdown-on-sigterm") == {"shutdown-on-sigterm": "default"}
 
 
 def test_directives_are_remembered_and_printed_unless_they_were_refused(local):
