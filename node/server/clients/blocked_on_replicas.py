@@ -25,7 +25,8 @@ def end_waits(clients: BlockedClients) -> None:
     """Reply to the clients whose writes now have enough copies."""
     for session in clients.waiting_for(BlockReason.WAIT):
         blocked = session.blocked
-        assert isinstance(blocked, WaitingForCopies)
+        if not isinstance(blocked, WaitingForCopies):
+            continue  # a command of an earlier client has unblocked it
         reply = blocked.answer()
         if reply is None:
             continue
