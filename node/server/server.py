@@ -340,7 +340,7 @@ class Server:
             Job(on_keys.retry_due, on_keys.first_retry_ms, work=on_keys.retries, waits_for=PAUSE | LOADING),
             Job(lambda: plain[0].forwarding.retry_due(), lambda: plain[0].forwarding.retry_ms, work=plain),
             # Any job above may have made a key ready, or let a client go on.
-            Job(self.runner.serve_blocked, work=on_keys.ready, waits_for=SCRIPT),
+            Job(self.runner.serve_blocked, work=on_keys.ready, waits_for=SCRIPT | LOADING | PAUSE),
             Job(self.stepping.run, work=self.stepping.sessions, waits_for=SCRIPT | LOADING),
             Job(self.input.run_left_over, work=self.runnable),
         ]

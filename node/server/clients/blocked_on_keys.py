@@ -229,8 +229,13 @@ class BlockedOnKeys:
     # --- serving -----------------------------------------------------------------------------------
 
     def serve(self, retry: Retry, compiled_retry: CompiledRetry | None = None) -> None:
-        """Serve the clients of all ready keys, unless a script is suspended."""
-        if self._is_serving or self._gates.is_script_suspended:
+        """Serve the clients of all ready keys, unless that has to wait for a script, a load or a pause.
+
+        A load of the AOF pushes elements again that were popped long ago. A pop during a pause could follow
+        the final offset of a failover. The keys stay ready, and a job serves them afterwards.
+        """
+        gates = self._gates
+        if self._is_serving or gates.is_script_suspended or gates.loading or gates.pause.until_ms:
             return
         self._is_serving = True  # keys that a served command makes ready are left to this loop
         self._retry = retry

@@ -72,3 +72,14 @@ async def test_the_load_waits_for_a_running_rewrite(node: AofNode) -> None:
     assert is_waiting
     assert node.reply() == "OK"
     assert node.run("GET", "counter") == str(WRITES)
+
+
+async def test_a_blocked_client_gets_no_element_that_the_load_pops_again(node: AofNode) -> None:
+    node.run_all([("RPUSH", "jobs", "done"), *[("INCR", "counter")] * WRITES, ("LPOP", "jobs")])
+    worker = node.server.connect("127.0.0.1:3", "127.0.0.1:2")
+    node.server.receive(worker, b"BLPOP jobs 0\r\n")
+    node.run("DEBUG", "LOADAOF")
+    await loading_done(node)
+    node.server.begin_turn(node.server.keyspace.now_ms)
+    assert worker.blocked is not None
+    assert not worker.out

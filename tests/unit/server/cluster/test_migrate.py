@@ -12,6 +12,7 @@ from shoal.node.server.state.effects import MigrateKeys
 from tests.cluster.stage import A, B, E
 from tests.unit.server.client import Client, World
 from tests.unit.server.cluster.member import KEY, Member
+from tests.unit.server.scripting.scripts import command
 
 
 @pytest.fixture
@@ -56,6 +57,33 @@ def test_the_failover_command_hands_over_only_with_the_deletion(world: World) ->
     assert client.received() == ["OK"] and keys_of(world.server) == []
     replica.send(b"REPLCONF ACK %d\r\n" % history.offset)
     assert not world.server.is_primary
+
+
+def test_a_released_key_serves_no_client_after_a_failover_has_paused_writes(world: World) -> None:
+    """A read-only script outlasts the MIGRATE, and ends after the primary has announced its final offset."""
+    server = world.server
+    history = server.replication.history
+    history.keep_backlog(1 << 20)
+    worker = world.client()
+    worker.send(b"BLMOVE jobs k LEFT LEFT 0\r\n")
+    request = begin_move(world.client())
+    world.client()("RPUSH", "jobs", "job")
+    world.timer.step_us = 6_000_000
+    world.client().send(command("EVAL_RO", "for i = 1, 3000000 do end", "0"))
+    world.timer.step_us = 0
+    assert server.suspension.is_suspended
+    server.keys_in_flight.finish(request, [b"k"], None)
+
+    server.pause.failover_until_ms = server.keyspace.steady_ms + 60_000
+    final_offset = history.offset
+    while server.suspension.is_suspended:
+        world.pass_time(1)
+    assert worker.received() == []
+    assert history.offset == final_offset
+    assert not server.wants_turn
+
+    world.pass_time(60_000)
+    assert worker.received() == ["job"]
 
 
 @pytest.mark.parametrize(("error", "reply", "left"), [(None, "OK", []), ("IOERR", "IOERR", [KEY])])
