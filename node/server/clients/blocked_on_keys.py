@@ -235,7 +235,9 @@ class BlockedOnKeys:
         the final offset of a failover. The keys stay ready, and a job serves them afterwards.
         """
         gates = self._gates
-        if self._is_serving or gates.is_script_suspended or gates.loading or gates.pause.until_ms:
+        if self._is_serving or gates.is_script_suspended or gates.loading:
+            return
+        if gates.pause.until_ms and gates.is_primary:  # a paused replica still serves its blocked readers
             return
         self._is_serving = True  # keys that a served command makes ready are left to this loop
         self._retry = retry
