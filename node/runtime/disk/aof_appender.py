@@ -119,8 +119,8 @@ class AofAppender:
         """What a replica has applied since a write failed. It follows `_unwritten`, which is not empty."""
         self._postponed_since: float | None = None
         """When a late fsync first held back the buffer."""
-        self._retiring = 0
-        """The number of earlier increments that are not fsynced yet."""
+        self._retiring: list[IncrementalFile] = []
+        """The earlier increments whose last fsync has not ended, oldest first."""
         self._synced_at = clock()
         """When the last fsync began."""
         self._error_logged_at = -float(ERROR_LOG_INTERVAL_SECONDS)
@@ -235,6 +235,8 @@ class AofAppender:
             with suppress(OSError):  # retried later; it must not keep data from being saved
                 first()
         try:
+            for earlier in self._unsynced_earlier():
+                earlier.sync()
             self.increment.sync()
         except OSError as error:
             if not self._has_acknowledged_writes:
@@ -248,6 +250,10 @@ class AofAppender:
         self._record_latency("aof-fsync-always", started)
         self._synced_at = self._clock()
         self._report_if_durable()
+
+    def _unsynced_earlier(self) -> list[IncrementalFile]:
+        """Return the increments to fsync before the current one, or a power failure could leave a gap."""
+        return [file for file in self._retiring if file.synced_size != file.size]
 
     def _report_if_durable(self) -> None:
         """Tell the server that all writes so far are durable, if nothing is left to write or fsync."""
@@ -377,7 +383,7 @@ class AofAppender:
         self.increment = increment
         self._synced_at = self._clock()
         if old is not None:
-            self._retiring += 1
+            self._retiring.append(old)
             self.start_soon(lambda: self._retire(old))
 
     async def _retire(self, old: IncrementalFile) -> None:
@@ -389,7 +395,7 @@ class AofAppender:
             if self.increment is not None:  # otherwise the file is obsolete
                 self._sync_failed(error)
         finally:
-            self._retiring -= 1
+            self._retiring.remove(old)
             old.close()
 
     def forget_unwritten(self) -> None:
@@ -407,6 +413,8 @@ class AofAppender:
             return
         self.flush(force=True)
         try:
+            for earlier in self._unsynced_earlier():
+                earlier.sync_with_timeout()
             self.increment.sync_with_timeout()
         except OSError as error:
             self.log.warning(f"Fail to fsync the AOF file: {error.strerror}.")

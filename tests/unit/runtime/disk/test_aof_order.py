@@ -218,3 +218,28 @@ async def test_a_requested_fsync_is_not_late_because_the_node_was_idle(tmp_path:
     assert 0 == at_first < when_late
     await appender.sync_in_background(appender.increment)
     assert node.server.aof.synced == node.server.aof.appended
+
+
+def test_a_clean_stop_fsyncs_an_increment_that_is_being_retired(tmp_path: Path) -> None:
+    """No background task runs in this test, as if the disk were slow."""
+    disk = FaultyDisk()
+    node = AofNode(tmp_path, disk, appendfsync="everysec")
+    node.start()
+    node.run("SET", "early", "1")
+    node.run("BGREWRITEAOF")
+    node.run("SET", "late", "1")
+    node.append_only.finish()
+    disk.lose_unsynced()
+    assert loaded(tmp_path).run("MGET", "early", "late") == ["1", "1"]
+
+
+def test_always_fsyncs_an_increment_that_is_being_retired(tmp_path: Path) -> None:
+    disk = FaultyDisk()
+    node = AofNode(tmp_path, disk, appendfsync="everysec")
+    node.start()
+    node.run("INCR", "counter")
+    node.run("BGREWRITEAOF")
+    node.run("CONFIG", "SET", "appendfsync", "always")
+    assert node.run("INCR", "counter") == 2
+    disk.lose_unsynced()
+    assert loaded(tmp_path).run("GET", "counter") == "2"
