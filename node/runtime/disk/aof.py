@@ -206,9 +206,15 @@ class AppendOnlyFile:
         self.delete_history()
 
     def flush(self) -> None:
-        """Write every change so far to the file, including those of the current turn."""
+        """Write every change so far to the file, including those of the current turn.
+
+        With `appendfsync always`, this also fsyncs them, because the end of the turn no longer sees them.
+        """
+        must_sync = bool(self.server.aof.pending) and self.server.aof.syncs_always
         self._append_pending()
         self.appender.flush(force=True)
+        if must_sync:
+            self.appender.sync()
 
     def finish(self) -> None:
         """Write and fsync everything before the process exits."""

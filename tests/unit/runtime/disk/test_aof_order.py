@@ -243,3 +243,16 @@ def test_always_fsyncs_an_increment_that_is_being_retired(tmp_path: Path) -> Non
     assert node.run("INCR", "counter") == 2
     disk.lose_unsynced()
     assert loaded(tmp_path).run("GET", "counter") == "2"
+
+
+def test_always_fsyncs_a_write_that_the_start_of_a_rewrite_appends(tmp_path: Path) -> None:
+    """The reply to ABORT is an effect. So SET runs between two effects, and the second starts the rewrite."""
+    disk = FaultyDisk()
+    node = AofNode(tmp_path, disk, appendfsync="always")
+    node.start()
+    writer = node.server.connect("127.0.0.1:3", "127.0.0.1:2")
+    node.server.receive(writer, b"SHUTDOWN ABORT\r\nSET key 1\r\n")
+    node.run("BGREWRITEAOF")
+    assert b"".join(writer.out).endswith(b"+OK\r\n")
+    disk.lose_unsynced()
+    assert loaded(tmp_path).run("GET", "key") == "1"
