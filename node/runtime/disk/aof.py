@@ -84,11 +84,13 @@ class AppendOnlyFile:
         self._sync_loaded_increments()
         manifest = directory.manifest
         verb = "Opening"
+        open_file = directory.disk.open_to_append
         if not manifest.increments:
             manifest = manifest.with_increment(directory.filename)
             verb = "Creating"
+            open_file = directory.disk.create  # an unlisted file of that name has outdated writes
         name = manifest.increments[-1].name
-        fd = directory.disk.open_to_append(directory.path(name))
+        fd = open_file(directory.path(name))
         if manifest is not directory.manifest:
             directory.save(manifest)
         self.appender.switch(IncrementalFile(directory.disk, fd, directory.disk.size(directory.path(name))))

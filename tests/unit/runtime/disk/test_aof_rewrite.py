@@ -140,6 +140,21 @@ async def test_a_new_increment_does_not_take_the_name_of_a_history_file(
     assert loaded(tmp_path).run("GET", "later") == "1"
 
 
+async def test_an_increment_that_no_manifest_lists_is_not_continued(tmp_path: Path) -> None:
+    earlier = AofNode(tmp_path)
+    earlier.start()
+    earlier.run("SET", "deleted", "old")
+    earlier.append_only.directory.manifest_path.write_bytes(b"damaged\n")
+
+    without_aof = AofNode(tmp_path, FaultyDisk(), appendonly=False)
+    async with trio.open_nursery() as nursery:
+        without_aof.append_only.run_with(nursery.start_soon)
+        assert without_aof.run("BGREWRITEAOF") == STARTED
+
+    AofNode(tmp_path).start()
+    assert loaded(tmp_path).run("GET", "deleted") is None
+
+
 async def test_a_snapshot_waits_for_a_rewrite(node: AofNode) -> None:
     node.run("SET", "a", "1")
     node.run("BGREWRITEAOF")
