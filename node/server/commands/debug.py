@@ -220,6 +220,8 @@ def _reload(session: ServerSession, *options: bytes) -> Reply:
 
 def _wait_for_loading(session: ServerSession) -> None:
     """Block the client until its reload ends. Concurrent loads are rejected: they would mix their data."""
+    if session.in_exec:  # EXEC cannot wait for one of its commands
+        raise CommandError("ERR Command not allowed inside a transaction")
     if session.server.loading:
         raise CommandError("LOADING Redis is loading the dataset in memory")
     if session.server.gates.migrating_keys:  # MIGRATE would delete its keys from another dataset

@@ -83,3 +83,11 @@ async def test_a_blocked_client_gets_no_element_that_the_load_pops_again(node: A
     node.server.begin_turn(node.server.keyspace.now_ms)
     assert worker.blocked is not None
     assert not worker.out
+
+
+@pytest.mark.parametrize("reload", [("LOADAOF",), ("RELOAD", "NOSAVE")])
+async def test_a_transaction_cannot_wait_for_a_load(node: AofNode, reload: tuple[str, ...]) -> None:
+    replies = node.run_all([("MULTI",), ("DEBUG", *reload), ("INCR", "counter"), ("EXEC",)])
+    refusal, counter = replies[-1]
+    assert str(refusal) == "ERR Command not allowed inside a transaction"
+    assert counter == WRITES + 1
