@@ -474,6 +474,7 @@ class NodeRuntime:
         async def run() -> None:
             await load()
             self.append_only.is_reloading = False
+            self.snapshots.forget_changes()
 
         self._start_task(run)
 

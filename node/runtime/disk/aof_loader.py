@@ -100,6 +100,7 @@ class AofLoader:
             server.aof.is_recording = recording
             server.end_loading()
         keyspace.changes = 0
+        server.rdb.changes_saved = 0
         server.rdb.keys_loaded = len(keyspace)
 
     def _is_last_written(self, file: ManifestEntry) -> bool:

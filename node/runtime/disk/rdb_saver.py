@@ -151,6 +151,10 @@ class RdbSaver:
         if self._running is not None:
             self._running.enforce(self._limit)
 
+    def forget_changes(self) -> None:
+        """Let the running save cover no change, because a load has restarted `Keyspace.changes` at 0."""
+        self._changes_at_start = 0
+
     def is_writing(self, save: SnapshotFile | None) -> bool:
         return save is not None and self._running is save
 

@@ -91,3 +91,22 @@ async def test_a_transaction_cannot_wait_for_a_load(node: AofNode, reload: tuple
     refusal, counter = replies[-1]
     assert str(refusal) == "ERR Command not allowed inside a transaction"
     assert counter == WRITES + 1
+
+
+async def test_a_load_does_not_delay_the_next_save_point(node: AofNode) -> None:
+    assert node.node.snapshots.save_now()
+    node.run("DEBUG", "LOADAOF")
+    await loading_done(node)
+    assert node.reply() == "OK"
+    node.run("INCR", "counter")
+    assert "rdb_changes_since_last_save:1\r\n" in node.run("INFO", "persistence")
+
+
+async def test_a_save_from_before_a_load_covers_no_later_write(node: AofNode) -> None:
+    save = node.node.snapshots.begin(None)
+    assert save is not None
+    node.run("DEBUG", "LOADAOF")
+    await loading_done(node)
+    node.run("INCR", "counter")
+    assert await node.node.snapshots.run(save, None)
+    assert node.server.keyspace.changes > node.server.rdb.changes_saved
