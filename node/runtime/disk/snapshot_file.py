@@ -36,6 +36,7 @@ class SnapshotFile:
         self.encoder = encoder
         self._disk = disk
         self._has_started = False
+        self._is_abandoned = False
         self._syncs_incrementally = incremental_fsync
         self._unsent: deque[bytes] = deque()
         """The slice that the writer has yet to get, in parts. After a stall, it has all keys that changed."""
@@ -119,10 +120,15 @@ class SnapshotFile:
             self._disk.rename(self.temporary, path)
 
     def abandon(self) -> None:
-        """Stop writing and remove the temporary file. A file that was renamed stays."""
+        """Stop writing and remove the temporary file. A file that was renamed stays.
+
+        Only the first call removes it, because a later save may have taken the same name.
+        """
         self.encoder.stop()
         self._close()
-        self._disk.discard(self.temporary)
+        if not self._is_abandoned:
+            self._is_abandoned = True
+            self._disk.discard(self.temporary)
 
     @contextmanager
     def _abandon_on_error(self) -> Iterator[None]:

@@ -6,10 +6,12 @@ from pathlib import Path
 from unittest.mock import Mock
 
 import pytest
+import trio
 
 from shoal.node.runtime.shutdown import ShutdownSequence
 from shoal.node.server.obligations import Obligations
 from tests.unit.runtime.disk.aof_node import AofNode
+from tests.unit.runtime.disk.faulty_disk import FaultyDisk
 
 
 @pytest.fixture
@@ -68,3 +70,19 @@ def test_an_aof_that_is_enabled_during_the_wait_for_an_election_is_written_befor
     node.append_only.replace()
     node.node.shutdown.tick()
     assert runtime.stop.called
+
+
+async def shuts_down_after(folder: Path, *commands: bytes) -> bool:
+    """Run each command on a client of its own, all in one turn. Returns whether the node saves and stops."""
+    node = AofNode(folder, FaultyDisk(), appendonly=False, save=((3600, 1),))
+    node.node.reactor = Mock(finish_turn=node.node.perform_effects)
+    async with trio.open_nursery() as nursery:
+        node.node.nursery = nursery
+        for command in commands:
+            send_from_another_client(node, command)
+        node.node.perform_effects()
+    return node.node.reactor.stop.called and node.server.rdb.has_final_snapshot
+
+
+async def test_an_aborted_shutdown_does_not_fail_the_next(tmp_path: Path) -> None:
+    assert await shuts_down_after(tmp_path, b"SHUTDOWN", b"SHUTDOWN ABORT", b"SHUTDOWN")
