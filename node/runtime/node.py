@@ -349,8 +349,10 @@ class NodeRuntime:
                 self._start_writing(self.snapshots.begin_for(waiting), None)
             case CancelSnapshot():
                 self.snapshots.abort()
+                self.shutdown.restart_final_save()
             case ReplaceSnapshot():
                 self.snapshots.replace()
+                self.shutdown.restart_final_save()
             case KeepDataset():
                 self.kept_copies.begin(effect)
             case SaveForReplicas() | AbortSnapshot() | ReadSnapshot() | CloseSnapshot():

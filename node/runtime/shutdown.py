@@ -88,6 +88,8 @@ class ShutdownSequence:
         self._request: Shutdown | None = None
         """The shutdown in progress."""
         self._stage: _Stage | None = None
+        self._final_saves = 0
+        """How many final saves have begun. Only the result of the latest counts."""
         self._has_stopped = False
         """Whether the exit is certain. Commands may still run until the node's tasks have ended."""
         self._handover: Handover | None = None
@@ -325,6 +327,13 @@ class ShutdownSequence:
         is_wanted = bool(self.server.config.save) if request.save is None else request.save
         return is_wanted and not self.server.loading
 
+    def restart_final_save(self) -> None:
+        """Begin the final save again, if there is one, after a command has aborted it."""
+        if self._has_stopped or self.server.loading:
+            return
+        if self._stage is _Stage.SNAPSHOT and self._request is not None:
+            self._save_final(self._request)
+
     def _save_final(self, request: Shutdown) -> None:
         """Write the final snapshot. Writes stay paused, because the snapshot would miss them."""
         server = self.server
@@ -333,11 +342,13 @@ class ShutdownSequence:
         self.snapshots.abort()
         save = self.snapshots.begin(None, is_last=True)
         was_replica = not server.is_primary
+        self._final_saves += 1
+        number = self._final_saves
 
         async def run() -> None:
             saved = save is not None and await self.snapshots.run(save, None)
-            if self._request is not request:
-                return  # aborted
+            if self._request is not request or self._final_saves != number:
+                return  # aborted or restarted
             if saved and was_replica and server.is_primary:
                 # It will restart as the primary, so the snapshot needs its new replication history.
                 self._save_final(request)

@@ -86,3 +86,18 @@ async def shuts_down_after(folder: Path, *commands: bytes) -> bool:
 
 async def test_an_aborted_shutdown_does_not_fail_the_next(tmp_path: Path) -> None:
     assert await shuts_down_after(tmp_path, b"SHUTDOWN", b"SHUTDOWN ABORT", b"SHUTDOWN")
+
+
+async def test_flushall_in_the_same_turn_does_not_fail_a_shutdown(tmp_path: Path) -> None:
+    assert await shuts_down_after(tmp_path, b"SHUTDOWN", b"FLUSHALL")
+
+
+async def test_cancelling_an_earlier_save_does_not_fail_a_shutdown(tmp_path: Path) -> None:
+    node = AofNode(tmp_path, FaultyDisk(), appendonly=False)
+    node.node.reactor = Mock(finish_turn=node.node.perform_effects)
+    async with trio.open_nursery() as nursery:
+        node.node.nursery = nursery
+        node.run("BGSAVE")
+        send_from_another_client(node, b"SHUTDOWN SAVE")
+        assert node.run("BGSAVE", "CANCEL") == "Background saving cancelled"
+    assert node.server.rdb.has_final_snapshot
