@@ -24,6 +24,7 @@ class SnapshotEncoder:
         *,
         slots: Iterable[int] | None = None,
         with_functions: bool = True,
+        with_keys: bool = True,
         end_mark: bytes = b"",
     ) -> None:
         """Write the functions and the data of modules now, and register with the keyspace for the keys.
@@ -44,7 +45,7 @@ class SnapshotEncoder:
                 for data in database.own_data():
                     if not data.is_empty():
                         writer.own_data(database.index, data)
-        self._iterator = SnapshotIterator(keyspace, writer, slots)
+        self._iterator = SnapshotIterator(keyspace, writer, slots if with_keys else ())
 
     @classmethod
     def rdb(
@@ -58,6 +59,7 @@ class SnapshotEncoder:
         pads_listpacks: bool | None = None,
         slots: Iterable[int] | None = None,
         with_functions: bool = True,
+        with_keys: bool = True,
         end_mark: bytes = b"",
     ) -> SnapshotEncoder:
         """Start a snapshot in RDB format, with `auxiliary` fields such as redis-ver in its header.
@@ -75,7 +77,14 @@ class SnapshotEncoder:
             checksum=checksum, compress=compress, for_valkey=for_valkey, pads_listpacks=pads_listpacks
         )
         writer.header(auxiliary, lowest_version(keyspace, for_valkey=for_valkey))
-        return cls(keyspace, writer, slots=slots, with_functions=with_functions, end_mark=end_mark)
+        return cls(
+            keyspace,
+            writer,
+            slots=slots,
+            with_functions=with_functions,
+            with_keys=with_keys,
+            end_mark=end_mark,
+        )
 
     @property
     def done(self) -> bool:

@@ -350,8 +350,8 @@ class NodeRuntime:
             case CancelSnapshot():
                 self.snapshots.abort()
                 self.shutdown.restart_final_save()
-            case ReplaceSnapshot():
-                self.snapshots.replace()
+            case ReplaceSnapshot(is_flushed):
+                self.snapshots.replace(is_flushed=is_flushed)
                 self.shutdown.restart_final_save()
             case KeepDataset():
                 self.kept_copies.begin(effect)

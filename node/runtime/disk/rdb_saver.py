@@ -18,7 +18,7 @@ from shoal.node.runtime.disk.snapshot_file import SnapshotFile
 from shoal.node.runtime.process.oom_score import score_writer
 from shoal.node.server.config.portability import data_hint
 from shoal.node.server.persistence.rdb_state import SAVE_SCHEDULED, SAVE_STARTED
-from shoal.node.server.replication.auxiliary_fields import snapshot_fields
+from shoal.node.server.replication.auxiliary_fields import basic_fields, snapshot_fields
 from shoal.node.server.state.copy_limit import CopyLimit
 
 if TYPE_CHECKING:
@@ -165,13 +165,31 @@ class RdbSaver:
             self._running = None
             self.server.rdb.in_progress_since = None
 
-    def replace(self) -> bool:
+    def replace(self, *, is_flushed: bool = True) -> bool:
         """After FLUSHALL, make sure that no snapshot brings the old keys back. Returns False on failure.
 
-        This aborts the running save. With save points, it also replaces the file.
+        This aborts the running save. With save points, it also replaces the file. A suspended script
+        postpones that, because the file would have half of its writes. Until then the file has no keys if
+        `is_flushed`, and otherwise stays as it is.
         """
         self.abort()
-        return not self.server.config.save or self.save_now()
+        if not self.server.config.save:
+            return True
+        if not self.server.suspension.is_suspended:
+            return self.save_now()
+        self.server.rdb.save_scheduled = True
+        return not is_flushed or self._save_without_keys()
+
+    def _save_without_keys(self) -> bool:
+        """Save what FLUSHALL has left. Returns False on failure.
+
+        Later writes are missing, so the file gets no replication offset, and no change counts as saved.
+        """
+        keyspace = self.server.keyspace
+        encoder = SnapshotEncoder.rdb(
+            keyspace, basic_fields(keyspace), checksum=self.server.config.rdbchecksum, with_keys=False
+        )
+        return self._write_now(encoder)
 
     def save_now(self) -> bool:
         """Save while blocking the node. Returns False on failure."""
@@ -180,11 +198,19 @@ class RdbSaver:
         server.rdb.in_progress_since = self.disk.system.steady_ms() // 1000
         changes = server.keyspace.changes
         auxiliary = snapshot_fields(server.context, server.replication.stream)
+        self._log_portability()
+        encoder = self._encoder(auxiliary)
+        if not self._write_now(encoder):
+            return False
+        self._succeeded(changes, encoder.copied)
+        self._tell_cluster()
+        return True
+
+    def _write_now(self, encoder: SnapshotEncoder) -> bool:
+        """Replace the file while blocking the node. Returns False on failure, which it records."""
         if first := self.sync_first():
             with suppress(OSError):
                 self.disk.with_timeout(first)
-        self._log_portability()
-        encoder = self._encoder(auxiliary)
         try:
             self.disk.replace(self.path, encoder.slices(SLICE_BYTES), temporary=self._temporary(os.getpid()))
         except OSError as error:
@@ -192,8 +218,6 @@ class RdbSaver:
             return False
         finally:
             encoder.stop()
-        self._succeeded(changes, encoder.copied)
-        self._tell_cluster()
         return True
 
     def _tell_cluster(self) -> None:

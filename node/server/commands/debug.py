@@ -205,7 +205,7 @@ def _reload(session: ServerSession, *options: bytes) -> Reply:
             )
         )
         return NO_REPLY
-    session.server.effects.append(ReplaceSnapshot())
+    session.server.effects.append(ReplaceSnapshot(is_flushed=False))
     keyspace = session.keyspace
     encoder = SnapshotEncoder.rdb(keyspace, {}, for_valkey=False, with_functions=False)
     snapshot = b"".join(encoder.slices(_RELOAD_SLICE))

@@ -90,6 +90,9 @@ class ReplaceSnapshot:
     write.
     """
 
+    is_flushed: bool = True
+    """False for DEBUG RELOAD, which keeps the keys."""
+
 
 @dataclass(frozen=True, slots=True)
 class KeepDataset:
