@@ -59,6 +59,7 @@ from shoal.node.runtime.shutdown import ShutdownSequence
 from shoal.node.runtime.system import SYSTEM, System
 from shoal.node.server.config.directive_types import DirectiveError
 from shoal.node.server.gate_checks import LOADING
+from shoal.node.server.scripting.script_run import BUSY_SCRIPT
 from shoal.node.server.server import Server
 from shoal.node.server.state.effects import (
     AbortShutdown,
@@ -465,10 +466,13 @@ class NodeRuntime:
     def _reload(self, load: Callable[[], Awaitable[None]], waiting: Session) -> None:
         """Reload the dataset from disk. Commands get LOADING from now on, though the task starts later.
 
-        The command of `waiting` has seen no load, but one may have begun since, in the same turn.
+        A load or a script may have begun since the command of `waiting`, in the same turn.
         """
         if self.server.loading:
             self.server.blocked.end_wait(waiting, CommandError(LOADING))
+            return
+        if self.server.suspension.is_suspended:
+            self.server.blocked.end_wait(waiting, CommandError(BUSY_SCRIPT))
             return
         self.server.begin_loading()
         self.append_only.is_reloading = True

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -53,3 +54,11 @@ def test_debug_reload_keeps_the_file_until_the_script_ends(node: AofNode, tmp_pa
     run_before_a_slow_script(node, b"DEBUG RELOAD")
     assert restarted(tmp_path).run("KEYS", "*") == ["old"]
     assert node.server.rdb.save_scheduled
+
+
+@pytest.mark.parametrize("command", [b"DEBUG LOADAOF", b"DEBUG RELOAD MERGE"])
+def test_no_load_starts_in_the_middle_of_a_script(node: AofNode, command: bytes) -> None:
+    node.node.nursery = Mock()
+    run_before_a_slow_script(node, command)
+    assert not node.server.loading
+    assert node.reply().startswith("BUSY ")
