@@ -87,6 +87,7 @@ class ClusterNodeRuntime(NodeRuntime):
         machine = self._join_cluster(saved, sockets.bus)
         self.reactor.add_bus(self.bus.fileno(), self.bus.serve)
         self.server.link_buffer = self.bus.link_buffer
+        self.server.memory.bus_bytes = self.bus.unsent_bytes
         report = self.cluster_driver.cluster_event
         self._hostname_lookups = HostnameLookups(machine, report, self.idle_mode, self.nursery)
         self.reactor.start_periodic(self._hostname_lookups.periodic)

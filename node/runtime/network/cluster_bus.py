@@ -177,6 +177,10 @@ class Bus:
         link = self.links.get(link_id)
         return LinkBuffer(len(link.unsent), len(link.unsent)) if link is not None else LinkBuffer()
 
+    def unsent_bytes(self) -> int:
+        """Return the size of all send buffers, for INFO memory."""
+        return sum([len(link.unsent) for link in self.links.values()])
+
     # --- serving -----------------------------------------------------------------------------------
 
     def fileno(self) -> int:

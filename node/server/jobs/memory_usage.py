@@ -7,6 +7,8 @@ limit, because evicting keys would not shrink it.
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 from shoal.node.server.clients.client_memory import SESSION_BYTES, client_bytes, output_bytes
 from shoal.node.server.persistence.aof_state import AofState
 from shoal.node.server.state.context import ServerContext
@@ -27,6 +29,8 @@ class MemoryUsage:
         self.peak_bytes = 0
         self.startup_bytes = 0
         """The size of the process before any data was loaded. It does not count as used."""
+        self.bus_bytes: Callable[[], int] = lambda: 0
+        """Returns the size of the cluster bus's send buffers. A runtime with a bus replaces it."""
 
     def tick(self) -> None:
         """Follow the peak. Clients are left out, because there may be many."""
@@ -47,7 +51,7 @@ class MemoryUsage:
         return self.client_bytes() + self.job_bytes()
 
     def job_bytes(self) -> int:
-        """The memory for replication, the AOF, copies, remembered pops and the unfinished work of modules.
+        """The memory for replication, the bus, the AOF, copies, remembered pops and the work of modules.
 
         The copies are the keys that snapshots and migrations keep for a slow receiver. The pops are those of
         `at-least-once-pops`.
@@ -59,7 +63,7 @@ class MemoryUsage:
         held = self._keyspace.copies.held_bytes + self._context.pops.memory_bytes
         for data in self._keyspace.all_module_data():
             held += data.held_bytes()
-        return for_replicas + self._aof.unwritten_bytes + held
+        return for_replicas + self.bus_bytes() + self._aof.unwritten_bytes + held
 
     def client_bytes(self) -> int:
         """The memory of all clients but replicas.

@@ -40,7 +40,6 @@ CONSTANTS = (
         "memory",
         "buffers count towards used_memory like everything else",
         {
-            "mem_cluster_links": 0,
             "mem_replica_full_sync_buffer": 0,
             "mem_overhead_db_hashtable_rehashing": 0,
         },

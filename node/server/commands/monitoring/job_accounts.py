@@ -20,6 +20,7 @@ ACCOUNTS = (
     Account("mem_cluster_slot_export", b"cluster.slot_export"),  # Valkey's names
     Account("mem_held_replies", b"held.replies"),
     Account("mem_remembered_pops", b"remembered.pops"),
+    Account("mem_cluster_links", b"cluster.links"),
 )
 _COPYING = CopyJob.SAVE, CopyJob.AOF_REWRITE, CopyJob.FULL_SYNC, CopyJob.MIGRATION
 
@@ -31,4 +32,5 @@ def held_by_jobs(server: Server) -> tuple[int, ...]:
     come the replies that wait for replicas in durable mode, and the elements that `at-least-once-pops` keeps.
     """
     replies = 0 if server.durable is None else server.durable.held.held_bytes
-    return *map(server.keyspace.copies.held_by, _COPYING), replies, server.context.pops.memory_bytes
+    copies = map(server.keyspace.copies.held_by, _COPYING)
+    return *copies, replies, server.context.pops.memory_bytes, server.memory.bus_bytes()

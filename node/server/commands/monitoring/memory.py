@@ -22,7 +22,6 @@ _UNMEASURED: dict[bytes, Reply] = {
     b"replicas.repl.buffer": 0,
     b"clients.normal.shared": 0,
     b"clients.normal.unshared": 0,
-    b"cluster.links": 0,
     b"cluster.slot_import": 0,
     b"overhead.db.hashtable.lut": 0,
     b"overhead.db.hashtable.rehashing": 0,
