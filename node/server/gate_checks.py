@@ -13,10 +13,11 @@ owner of its *home slot*.
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from hmac import compare_digest
 
 from shoal.cluster.routing import Request, Serve, route, spans_slots
-from shoal.cluster.slots import SLOT_COUNT
+from shoal.cluster.slots import SLOT_COUNT, key_slot
 from shoal.node.commands.options import parse_cursor
 from shoal.node.commands.spec import Flag
 from shoal.node.resp.parser import Arguments
@@ -41,7 +42,7 @@ from shoal.node.server.state.context import ServerContext
 from shoal.node.server.state.leaving_keys import wait_of
 from shoal.node.server.state.link_login import own_credentials
 from shoal.node.server.state.session import Session
-from shoal.node.server.state.transaction import keys_of
+from shoal.node.server.state.transaction import channels_of, keys_of
 
 LOADING = "LOADING Redis is loading the dataset in memory"
 NOT_CAUGHT_UP = "CLUSTERDOWN This node has not caught up with the shared state"
@@ -296,12 +297,18 @@ class GateChecks:
         database = session.db
         in_flight = self._gates.migrating_keys
         in_doubt = self._context.keys_in_doubt
-        decision = route(
-            request,
-            cluster.view,
-            cluster.settings,
-            lambda key: will_wait or database.peek(key) is not None or key in in_flight or key in in_doubt,
-        )
+        # A shard channel is no key, and stays on the source until the slot has moved.
+        channels: Collection[bytes] = ()
+        transaction = session.transaction if entry.spec.name == "EXEC" else None
+        if transaction is not None and keys and key_slot(keys[0]) in cluster.view.migrating:
+            channels = channels_of(transaction, entry, argv)
+
+        def is_here(key: bytes) -> bool:
+            if will_wait or database.peek(key) is not None:
+                return True
+            return key in in_flight or key in in_doubt or key in channels
+
+        decision = route(request, cluster.view, cluster.settings, is_here)
         if not isinstance(decision, Serve):
             if entry.spec.name == "EXEC":
                 session.end_transaction()

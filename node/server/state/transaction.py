@@ -51,6 +51,16 @@ def keys_of(transaction: Transaction | None, entry: CommandEntry, argv: Argument
     return keys
 
 
+def channels_of(transaction: Transaction, exec_entry: CommandEntry, exec_argv: Arguments) -> set[bytes]:
+    """Return the shard channels of a transaction, except for names that it also uses as keys."""
+    channels: set[bytes] = set()
+    keys: set[bytes] = set()
+    for entry, argv in (*transaction.queued, (exec_entry, exec_argv)):
+        names = channels if entry.spec.names_shard_channels else keys
+        names.update(keys_of(None, entry, argv))
+    return channels - keys
+
+
 def condition_keys(argv: Sequence[bytes]) -> list[int]:
     """The positions of the keys in a full EXEC line; none if any condition is malformed."""
     found: list[int] = []

@@ -10,6 +10,8 @@ from shoal.node.resp.writer import encode_command
 from tests.cluster.stage import A, B, D
 from tests.unit.server.cluster.member import KEY, Member, channel_of
 
+TRY_AGAIN = "TRYAGAIN Multiple keys request during rehashing of slot"
+
 
 @pytest.fixture
 def primary() -> Member:
@@ -135,6 +137,46 @@ def test_clients_are_unsubscribed_when_their_slot_moves(primary: Member) -> None
     assert one.received() == [["sunsubscribe", leaving, 0]]
     assert "subscriber" not in one.closed_gates("GET") and "subscriber" in both.closed_gates("GET")
     assert admin("SPUBLISH", staying, "m") == 1
+
+
+def write_and_publish(member: Member, key: str, channel: str, *, is_asking: bool = False) -> object:
+    """Return the reply to EXEC for a transaction with a SET and an SPUBLISH."""
+    client = member.client()
+    if is_asking:
+        client("ASKING")
+    client("MULTI")
+    client("SET", key, "new")
+    client("SPUBLISH", channel, "m")
+    return client("EXEC")
+
+
+def test_a_source_runs_a_transaction_that_publishes_while_it_has_the_keys(primary: Member) -> None:
+    channel = channel_of(primary, A)
+    slot = key_slot(channel.encode())
+    staying = f"{{{channel}}}staying"
+    moved = f"{{{channel}}}moved"
+    listener = primary.client()
+    listener("SSUBSCRIBE", channel)
+    admin = primary.client()
+    primary.set_cluster_ok(True)
+    assert admin("SET", staying, "old") == "OK"
+    admin("CLUSTER", "SETSLOT", slot, "MIGRATING", B)
+    primary.set_cluster_ok(True)
+    assert write_and_publish(primary, staying, channel) == ["OK", 1]
+    assert write_and_publish(primary, moved, channel) == TRY_AGAIN
+    assert write_and_publish(primary, channel, channel) == f"ASK {slot} 10.0.0.2:7000"  # also a missing key
+    assert listener.received() == [["smessage", channel, "m"]]
+
+
+def test_a_target_does_not_take_the_channel_of_a_transaction_for_imported(primary: Member) -> None:
+    channel = channel_of(primary, B)
+    moved = f"{{{channel}}}moved"
+    admin = primary.client()
+    admin("CLUSTER", "SETSLOT", key_slot(channel.encode()), "IMPORTING", B)
+    primary.set_cluster_ok(True)
+    admin("ASKING")
+    assert admin("SET", moved, "old") == "OK"
+    assert write_and_publish(primary, moved, channel, is_asking=True) == TRY_AGAIN
 
 
 @pytest.mark.parametrize("args", [("DELSLOTS",), ("RESET", "HARD")])
