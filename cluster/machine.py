@@ -435,6 +435,8 @@ class ClusterMachine:
                 empty_restart.feign_failure_if_empty(context)  # it restarted without the directive
         empty_restart.advance(context)
         own_role.follow_successor(context)
+        if context.promoted_replica is not None:
+            own_role.follow_promoted_replica(context)
         if context.view.keeps_lost_keys:
             drained_shards.discard_if_outdated(context)
         if context.view.handoffs:

@@ -33,6 +33,7 @@ def become_replica(context: SlotContext, primary: Node) -> None:
     for slot in slots_of(context.kept_bits & view.importing_bits):
         view.mark_importing(slot, None)  # our new primary does not know these marks, and would never end them
     context.kept_bits = 0
+    context.promoted_replica = None
     if not primary.is_in_shard_of(me):
         abandoned_copy.report(context)
         view.close_all_slots()
@@ -133,6 +134,22 @@ def follow_successor(context: SlotContext) -> None:
         successor = successor_of(context.view, context.myself)
         if successor is not None:
             become_replica(context, successor)
+
+
+def follow_promoted_replica(context: SlotContext) -> None:
+    """Follow our replica if it has won an election, and our last slots have gone to another shard.
+
+    How it arises: a primary hands its last slots over, and imports another key by key. A failover ends then.
+    Why it matters: no loss of slots to the winner shows that failover. Both nodes would serve the imported
+    keys, so a write to one of them would be lost.
+    The rule: a primary without slots follows a replica that it has seen take over, whatever keys it holds.
+    """
+    me = context.myself
+    replica = context.promoted_replica
+    if replica is None or me.slot_count or context.is_durable:  # a durable primary goes by the term
+        return
+    if replica is successor_of(context.view, me):
+        follow_new_owner(context, replica)
 
 
 def recognize_successor(context: SlotContext, sender: Node, shard_id: str | None) -> None:

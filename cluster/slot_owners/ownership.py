@@ -417,6 +417,9 @@ def receive_role(context: SlotContext, sender: Node, header: Header, shard_id: s
     """
     if header.replica_of is None:
         if not sender.is_primary:
+            # After a reset, Redis keeps its shard ID, but Shoal takes a new one.
+            if sender.primary is context.myself and sender.runs_shoal and shard_id == sender.shard_id:
+                context.promoted_replica = sender
             # As a replica it announced its primary's epoch. After a reset, its own may be lower.
             sender.config_epoch = header.config_epoch
             _record_promotion(context, sender, header.config_epoch, header.slots, shard_id)

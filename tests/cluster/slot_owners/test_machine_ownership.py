@@ -12,6 +12,7 @@ from shoal.cluster import events as ev
 from shoal.cluster.bus.messages import (
     Extensions,
     FailoverAuthRequest,
+    MessageFlag,
     MessageType,
     Module,
     NodeFlag,
@@ -26,6 +27,7 @@ from tests.cluster.bitmaps import slots_to_bitmap
 from tests.cluster.stage import STANDARD, A, B, C, D, E, F, Stage, member
 from tests.cluster.world import ClusterWorld, Host, has_converged
 
+OF_SHOAL = MessageFlag.EXT_DATA | MessageFlag.TRACKS_DATA_AGE
 ALL_OF_A = slots_to_bitmap(range(5461))
 ALL_OF_B = slots_to_bitmap(range(5461, 10923))
 SOME_OF_B = slots_to_bitmap(range(5461, 5471))
@@ -148,6 +150,38 @@ def test_a_drained_primary_stays_a_primary_if_replica_migration_is_off() -> None
     theirs_and_ours = slots_to_bitmap(range(5461, 16384))
     stage.receive(C, stage.ping(C, config_epoch=5, slots=theirs_and_ours))
     assert stage.view.myself.is_primary and not stage.view.myself.slot_count
+
+
+def promote_replica_without_slots(stage: Stage, *, flags: MessageFlag, shard_id: str = A) -> None:
+    header = stage.header(
+        D, replica_of=None, config_epoch=9, current_epoch=9, slots=slots_to_bitmap([]), message_flags=flags
+    )
+    stage.receive(D, Ping(MessageType.PING, header, (), Extensions(shard_id=shard_id)))
+
+
+@pytest.mark.parametrize("is_promotion_first", [True, False])
+def test_a_drained_primary_with_imported_keys_follows_its_promoted_replica(is_promotion_first: bool) -> None:
+    """Otherwise both would serve the importing slot, and a deletion on one would not reach the other."""
+    stage = Stage(A, keys={5461: 1})
+    stage.ask(ev.SetSlotImporting(5461, B))
+    steps = [
+        lambda: promote_replica_without_slots(stage, flags=OF_SHOAL),
+        lambda: stage.receive(C, stage.ping(C, config_epoch=5, slots=ALL_OF_A)),
+    ]
+    for step in steps if is_promotion_first else reversed(steps):
+        assert stage.view.myself.is_primary
+        step()
+    assert stage.view.myself.primary is stage.view.nodes[D]
+
+
+@pytest.mark.parametrize(("flags", "shard_id"), [(OF_SHOAL, D), (MessageFlag.EXT_DATA, A)])
+def test_a_drained_primary_keeps_imported_keys_if_its_replica_may_have_been_reset(flags, shard_id) -> None:
+    """A reset gives a Shoal node another shard ID. Redis keeps its own."""
+    stage = Stage(A, keys={5461: 1})
+    stage.ask(ev.SetSlotImporting(5461, B))
+    stage.receive(C, stage.ping(C, config_epoch=5, slots=ALL_OF_A))
+    promote_replica_without_slots(stage, flags=flags, shard_id=shard_id)
+    assert stage.view.myself.is_primary
 
 
 def test_a_replica_whose_primary_loses_its_last_slot_follows_the_new_owner() -> None:
