@@ -199,6 +199,8 @@ class AppendOnlyFile:
         self._abort_rewrite()
         self.appender.forget_unwritten()
         try:
+            self.directory.make_directory()  # the first rewrite of this run may not have begun yet
+            self._load_unused_manifest()
             AofRewrite(self.server, self.directory, self.appender).run_now()
         except OSError:
             self._drop_first_increment()

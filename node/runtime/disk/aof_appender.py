@@ -305,6 +305,7 @@ class AofAppender:
             self.write_postponed()  # or a migration's fsyncs, one after another, would never cover it
         state.pending_fsyncs += 1
         position = (state.appended, self.server.replication.history.offset)
+        dataset = self.server.context.datasets_received
         # The position becomes durable only if all writes so far are in this file, or in fsynced ones.
         covers_all = not self._unwritten and not self._retiring and increment is self.increment
         await self.sync_nodes_file_in_background()
@@ -313,7 +314,8 @@ class AofAppender:
         except OSError as error:
             self._sync_failed(error)
         else:
-            if covers_all:
+            # After a full sync, the offset belongs to another history.
+            if covers_all and dataset == self.server.context.datasets_received:
                 state.mark_synced(*position)
             if state.sync_error is not None:
                 state.sync_error = None

@@ -15,6 +15,7 @@ from shoal.node.resp.writer import encode_command
 from shoal.node.runtime.disk.disk import Disk
 from shoal.node.runtime.network.reactor import Reactor
 from shoal.node.runtime.network.without_epoll import READABLE
+from shoal.node.server.clients.nacks import end_links
 from shoal.node.server.state.effects import AppendToAof, FsyncAof
 from shoal.node.server.writes.replica import ReplicaState
 from tests.patience import DEADLINE_SECONDS
@@ -218,6 +219,24 @@ async def test_a_requested_fsync_is_not_late_because_the_node_was_idle(tmp_path:
     assert 0 == at_first < when_late
     await appender.sync_in_background(appender.increment)
     assert node.server.aof.synced == node.server.aof.appended
+
+
+async def test_an_fsync_that_outlasts_a_full_sync_reports_no_offset(tmp_path: Path) -> None:
+    disk = SlowDisk()
+    disk.may_finish.set()
+    node = AofNode(tmp_path, disk, appendfsync="no")
+    node.start()
+    node.server.replication.history.keep_backlog(1 << 20)
+    node.run("SET", "a", "1")
+    appender = node.append_only.appender
+    async with trio.open_nursery() as nursery:
+        disk.may_finish.clear()
+        nursery.start_soon(appender.sync_in_background, appender.increment)
+        await trio.testing.wait_all_tasks_blocked()
+        end_links(node.server.context)  # as at the end of a full sync
+        disk.may_finish.set()
+    assert node.server.replication.history.offset > 0
+    assert node.server.aof.synced_offset == 0
 
 
 def test_a_clean_stop_fsyncs_an_increment_that_is_being_retired(tmp_path: Path) -> None:

@@ -155,6 +155,15 @@ async def test_an_increment_that_no_manifest_lists_is_not_continued(tmp_path: Pa
     assert loaded(tmp_path).run("GET", "deleted") is None
 
 
+def test_a_blocking_rewrite_may_be_the_first_of_a_run(tmp_path: Path) -> None:
+    """CLUSTER RESET replaces the AOF, even if its first rewrite is still waiting for a save."""
+    node = AofNode(tmp_path, appendonly=False)
+    node.server.rdb.in_progress_since = 1
+    node.run_all([("SET", "a", "1"), ("CONFIG", "SET", "appendonly", "yes")])
+    node.append_only.replace()
+    assert loaded(tmp_path).digest == node.digest
+
+
 async def test_a_snapshot_waits_for_a_rewrite(node: AofNode) -> None:
     node.run("SET", "a", "1")
     node.run("BGREWRITEAOF")
