@@ -11,7 +11,7 @@ from shoal.node.resp.writer import encode_command
 from shoal.node.runtime.disk.loading import load_rdb
 from tests.unit.runtime.disk.aof_node import AofNode, load_at_once
 from tests.unit.runtime.disk.faulty_disk import FaultyDisk
-from tests.unit.server.replication.test_slow_scripts import EVAL, speed_up_clock
+from tests.unit.server.slow_script import EVAL, speed_up_clock
 
 LIBRARY = "#!lua name=kept\nredis.register_function('one', function() return 1 end)"
 

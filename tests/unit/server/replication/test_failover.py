@@ -6,7 +6,7 @@ import pytest
 
 from shoal.node.server.replication.failover import FailoverState
 from tests.unit.server.replication.pair import Pair, contents, linked_pair
-from tests.unit.server.replication.test_slow_scripts import EVAL, speed_up_clock
+from tests.unit.server.slow_script import EVAL, speed_up_clock
 
 FAILOVER = (b"FAILOVER",)
 INCR = (b"INCR", b"count")

@@ -12,25 +12,15 @@ from shoal.node.runtime.disk.disk import Disk
 from shoal.node.runtime.disk.rdb_saver import RdbSaver
 from shoal.node.runtime.process.log import Log
 from shoal.node.runtime.shutdown import ShutdownSequence
-from shoal.node.server.server import Server
 from shoal.node.server.state.effects import Shutdown
 from tests.unit.runtime.disk.aof_node import AofNode
-from tests.unit.server.client import Client, SteppingClock, World
+from tests.unit.server.client import Client, World
 from tests.unit.server.replication.pair import Pair, contents, linked_pair
+from tests.unit.server.slow_script import EVAL, speed_up_clock
 
-SLOW = b"redis.call('incr', KEYS[1]) for i = 1, 400000 do end return redis.call('incr', KEYS[1])"
-EVAL = (b"EVAL", SLOW, b"1", b"count")
 UNSUPPORTED = (b"EVAL", b"for i = 1, 400000 do end return redis.call('nothing')", b"0")
 MIN_TURNS = 5
 LOADING = "LOADING Redis is loading the dataset in memory"
-
-
-def speed_up_clock(server: Server) -> None:
-    """Advance the clock by a second on every reading."""
-    timer = SteppingClock()
-    timer.step_us = 1_000_000
-    server.timer.clock_ns = timer
-    server.config.busy_reply_threshold = 1
 
 
 # --- from an append-only file ----------------------------------------------------------------------
