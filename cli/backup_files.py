@@ -1,4 +1,9 @@
-"""The files of a backup, which are named as by redis-cli."""
+"""The files of a backup, which are named as by redis-cli.
+
+Keys may have moved between two backups, so a mix of their snapshots can lack some. A new backup therefore
+replaces an old one in one step: its snapshots are staged under other names, and count from the moment that
+its list of nodes is pending. The renames come later, and can be resumed.
+"""
 
 from __future__ import annotations
 
@@ -7,6 +12,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from shoal.cli.atomic_files import sync_folder
 from shoal.cli.errors import CliError
 from shoal.cli.file_checks import check_aof
 from shoal.cli.json_files import read_json
@@ -15,7 +21,9 @@ from shoal.cluster.slot_sets import bits_of, ranges_to_bits
 from shoal.cluster.slots import SLOT_COUNT
 
 NODES_FILE = "nodes.json"
+PENDING_NODES_FILE = "nodes.json.pending"
 SNAPSHOT_PATTERN = "redis-node-*.rdb"
+_STAGED_SUFFIX = ".new"
 _UNSAFE_IN_NAME = re.compile(r"[^0-9A-Za-z.:_-]")
 
 
@@ -37,13 +45,44 @@ def snapshot_name(address: Address, node_id: str) -> str:
 
 
 def holds_backup(directory: Path) -> bool:
-    return (directory / NODES_FILE).exists() or any(directory.glob(SNAPSHOT_PATTERN))
+    return _nodes_file(directory).exists() or any(directory.glob(SNAPSHOT_PATTERN))
+
+
+def staged_path(snapshot: Path) -> Path:
+    return snapshot.with_name(snapshot.name + _STAGED_SUFFIX)
+
+
+def _final_path(snapshot: Path) -> Path:
+    return snapshot.with_name(snapshot.name.removesuffix(_STAGED_SUFFIX))
+
+
+def _nodes_file(directory: Path) -> Path:
+    pending = directory / PENDING_NODES_FILE
+    return pending if pending.exists() else directory / NODES_FILE
+
+
+def rename_pending(directory: Path) -> None:
+    """Give the files of a pending backup their final names, if there is one."""
+    pending = directory / PENDING_NODES_FILE
+    if not pending.exists():
+        return
+    try:
+        for snapshot in find_snapshots(directory):
+            snapshot.path.replace(_final_path(snapshot.path))
+        sync_folder(directory)
+        pending.replace(directory / NODES_FILE)
+        sync_folder(directory)
+    except OSError as problem:
+        raise CliError(
+            f"cannot rename the files in {directory} ({problem.strerror}); "
+            "keep all of them, and shoal restore can read the backup"
+        ) from problem
 
 
 def find_snapshots(source: Path) -> list[Snapshot]:
     """Return one snapshot, or those in a folder. Any that its nodes.json does not list are outdated."""
     source = source.absolute()
-    path = source / NODES_FILE
+    path = _nodes_file(source)
     if source.is_file():
         return [Snapshot(source)]
     if not path.exists():
@@ -56,17 +95,24 @@ def find_snapshots(source: Path) -> list[Snapshot]:
         raise CliError(f"cannot read {path} ({problem.strerror}); nothing was restored") from problem
     except ValueError as problem:
         raise CliError(f"{path} is not the slot map of a backup ({problem})") from problem
+    if path.name == PENDING_NODES_FILE:
+        snapshots = [_prefer_staged(snapshot) for snapshot in snapshots]
     for snapshot in snapshots:
         if not snapshot.path.is_file():
             raise CliError(f"{snapshot.path} is missing from the backup; nothing was restored")
     return snapshots
 
 
+def _prefer_staged(snapshot: Snapshot) -> Snapshot:
+    staged = staged_path(snapshot.path)
+    return snapshot._replace(path=staged) if staged.exists() else snapshot
+
+
 def unread_files(source: Path, snapshots: Sequence[Snapshot]) -> list[Path]:
     """Return the other snapshots and the AOFs in a folder. They may have keys that a restore lacks."""
     patterns = ("*.[rR][dD][bB]", "*.aof", "*/*.aof.manifest")
     found = {path for pattern in patterns for path in source.absolute().glob(pattern)}
-    return sorted(found.difference(snapshot.path for snapshot in snapshots))
+    return sorted(found.difference(_final_path(snapshot.path) for snapshot in snapshots))
 
 
 def has_later_commands(snapshot: Path, header: Mapping[bytes, bytes]) -> bool:

@@ -9,7 +9,17 @@ from pathlib import Path
 
 import trio
 
-from shoal.cli.backup_files import NODES_FILE, SNAPSHOT_PATTERN, find_snapshots, holds_backup, snapshot_name
+from shoal.cli.atomic_files import sync_folder
+from shoal.cli.backup_files import (
+    NODES_FILE,
+    PENDING_NODES_FILE,
+    SNAPSHOT_PATTERN,
+    find_snapshots,
+    holds_backup,
+    rename_pending,
+    snapshot_name,
+    staged_path,
+)
 from shoal.cli.backup_moment import MomentMissedError, save_one_moment
 from shoal.cli.console.output import Json, Printer
 from shoal.cli.console.wording import count
@@ -44,6 +54,7 @@ async def run_backup(
         raise CliError(
             f"{directory} holds a backup; load it with shoal restore, name another folder, or add --replace"
         )
+    rename_pending(directory)  # of an interrupted run, whose staged files this one would overwrite
     if await find_standalone(seed, credentials):
         return await _back_up_standalone(seed, credentials, printer, directory)
     backup = Backup(seed, credentials, printer, directory, pauses=pauses)
@@ -51,7 +62,7 @@ async def run_backup(
     view = backup.view
     health = check_slots(backup.view)
     printer.line(f"Saving cluster configuration to: {directory / NODES_FILE}")
-    _write_nodes(directory, describe_nodes(view, count_problems(view, health)))
+    rename_pending(directory)
     if not health.sound:
         printer.line(
             "*** Cluster seems to have some problems, please be aware of it if you're going to restore this "
@@ -84,7 +95,7 @@ async def _back_up_standalone(
     name = snapshot_name(address, entry.id)
     printer.step(f"Node {address} -> Saving RDB...")
     size = await save_snapshot(address, credentials, directory / name)
-    _write_nodes(directory, [_describe(LiveNode(entry, address, 0, (entry,)), 0)])
+    _write_nodes(directory / NODES_FILE, [_describe(LiveNode(entry, address, 0, (entry,)), 0)])
     _warn_of_outdated(directory, [name], printer)
     printer.ok(f"Backup created into: {directory}")
     printer.document({"directory": str(directory), "files": {name: size}, "one_moment": True})
@@ -110,8 +121,7 @@ def _make_folder(directory: Path) -> None:
         ) from problem
 
 
-def _write_nodes(directory: Path, nodes: Sequence[Mapping[str, Json]]) -> None:
-    path = directory / NODES_FILE
+def _write_nodes(path: Path, nodes: Sequence[Mapping[str, Json]]) -> None:
     try:
         write_json(path, nodes)
     except OSError as problem:
@@ -121,7 +131,7 @@ def _write_nodes(directory: Path, nodes: Sequence[Mapping[str, Json]]) -> None:
 class Backup:
     """Takes snapshots until no key has moved between them (see topology/placement.py).
 
-    They get their names only then, so a failed attempt leaves an earlier backup in the directory intact.
+    The backup is pending only then (see backup_files.py), so a failed attempt leaves an earlier one intact.
     """
 
     def __init__(
@@ -158,14 +168,15 @@ class Backup:
         if holds_backup(self._directory) and (problem := _why_incomplete(view, self._directory)):
             raise CliError(f"{problem}, so the backup in {self._directory} was not replaced")
         addresses = {snapshot_name(node.address, node.id): node.address for node in view.primaries}
-        paths = {name: self._directory / f"{name}.new" for name in addresses}
+        paths = {name: staged_path(self._directory / name) for name in addresses}
+        pending = self._directory / PENDING_NODES_FILE
         try:
             sizes = await self._save({addresses[name]: path for name, path in paths.items()})
             if await self._read_placement() != placement:
                 return None
             self.view = view  # the files are named after its addresses
-            for name, path in paths.items():
-                path.replace(self._directory / name)
+            sync_folder(self._directory)
+            _write_nodes(pending, describe_nodes(view, count_problems(view, check_slots(view))))
         except (UnavailableError, ReplyError):
             if await self._read_placement() == placement:
                 raise
@@ -177,7 +188,8 @@ class Backup:
         finally:
             for path in paths.values():
                 with suppress(OSError):
-                    path.unlink()
+                    if not pending.exists():
+                        path.unlink()
         return dict(zip(paths, sizes, strict=True))
 
     async def _save(self, paths: Mapping[Address, Path]) -> list[int]:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import errno
+import os
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
@@ -129,6 +131,37 @@ def test_a_backup_that_gives_up_leaves_the_previous_one_intact(pair, tmp_path, m
     failed = back_up(pair, tmp_path, target, lambda: pair.reshard(to=target, slots=[SLOT]), source)
     assert failed.status == 1 and "nothing was saved" in failed.err
     assert {path: path.read_bytes() for path in tmp_path.iterdir()} == files
+
+
+@pytest.mark.parametrize("failing", ["redis-node-*-{port}-*.rdb", "nodes.json"])
+def test_a_failed_rename_leaves_no_mix_of_two_backups(pair, tmp_path, monkeypatch, failing):
+    source, target = pair.nodes
+    rename = Path.replace
+
+    def rename_or_fail(path: Path, new: Path) -> Path:
+        if new.match(failing.format(port=target.port)):
+            raise OSError(errno.EIO, os.strerror(errno.EIO))
+        return rename(path, new)
+
+    def assert_is_complete() -> None:
+        ask(source, "FLUSHALL")
+        ask(target, "FLUSHALL")
+        done = shoal("restore", pair.url, tmp_path)
+        assert ask(target, "GET", KEY) == b"value", done
+        assert done.status == 0 and "WARNING" not in done.out, done
+
+    assert back_up(pair, tmp_path).status == 0
+    pair.reshard(to=target, slots=[SLOT])
+    with monkeypatch.context() as patch:
+        patch.setattr(Path, "replace", rename_or_fail)
+        assert back_up(pair, tmp_path).status == 1
+    assert_is_complete()
+
+    monkeypatch.setattr(backup, "_ATTEMPTS", 1)
+    failed = back_up(pair, tmp_path, target, lambda: pair.reshard(to=target, slots=[0]), source)
+    assert "nothing was saved" in failed.err
+    assert_is_complete()
+    assert sorted(path.suffix for path in tmp_path.iterdir()) == [".json", ".rdb", ".rdb"]
 
 
 @pytest.mark.parametrize(("seed", "options"), [(0, ["--replace"]), (1, [])])
