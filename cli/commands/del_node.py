@@ -53,15 +53,19 @@ async def run_del_node(
     dry_run: bool,
     yes: bool,
     force: bool = False,
+    deletes_files: bool = False,
 ) -> int:
     """Drain the node, reassign its replicas, make all other nodes forget it, and reset it.
 
-    If an earlier run was interrupted, this one takes the remaining steps.
+    If an earlier run was interrupted, this one takes the remaining steps. `deletes_files` says that the
+    caller will delete the node's files. The node must then answer, because they may be the only copy.
     """
     async with open_cluster(seed, credentials) as cluster:
         printer.step(f"Removing node {node_id} from cluster {seed}")
         node = await _find_node(cluster, node_id)
         if isinstance(node, Unreachable):
+            if deletes_files:
+                raise CliError(f"Node {node} does not answer, and may have the only copy of keys. Start it.")
             _check_can_forget(cluster, node)
             if not force:
                 await _check_owes_nothing(cluster, node)

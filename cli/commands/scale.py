@@ -262,7 +262,14 @@ class Scaler:
         seed = next(address for address in seeds if address.port != node.address.port)
         with _uninterrupted(), self._quietly() as quiet:
             await run_del_node(
-                seed, self.credentials, quiet, self.options, node_id=node.id, dry_run=False, yes=False
+                seed,
+                self.credentials,
+                quiet,
+                self.options,
+                node_id=node.id,
+                dry_run=False,
+                yes=False,
+                deletes_files=True,
             )
             await discard_node(self.directory, node.address.port)
 

@@ -8,6 +8,7 @@ import subprocess
 
 import pytest
 
+from shoal.cli.commands.del_node import run_del_node
 from shoal.cli.local.state import require_state
 from shoal.cluster.slots import key_slot
 from tests.cli.conftest import ask, client, eventually, shoal, shoal_command, shoal_process
@@ -113,6 +114,30 @@ def test_the_first_node_stays_when_all_replicas_go(local):
     eventually(lambda: local.ask("ROLE")[0] == "slave", "the replica takes over")
     assert scale(local, "--replicas", 0) == [(0, "primary")]
     assert local.ask("GET", "key") == "value"
+
+
+def test_a_replica_that_stops_just_before_its_removal_keeps_its_files(local, monkeypatch):
+    async def remove_after_failures(*arguments, **options):
+        if options["node_id"] != replica_id:
+            return await run_del_node(*arguments, **options)
+        state = require_state(local.directory)
+        replica = state.process_of(local.port + 3)
+        primary = state.process_of(local.port + 1)
+        replica.signal(signal.SIGTERM)
+        eventually(lambda: not replica.is_alive(), "the replica exits")
+        primary.signal(signal.SIGKILL)
+        eventually(lambda: not primary.is_alive(), "the primary exits")
+        return await run_del_node(*arguments, **options)
+
+    local.succeeds("up", "--detach", "--primaries", 2, "--replicas", 1)
+    with client(local.address(1)) as primary:
+        primary.set("key", "only copy")
+        assert primary.wait(1, 0) == 1
+    replica_id = ask(local.address(3), "CLUSTER MYID")
+    monkeypatch.setattr("shoal.cli.commands.scale.run_del_node", remove_after_failures)
+    done = local.run("scale", "--replicas", 0)
+    assert any(b"only copy" in path.read_bytes() for path in local.directory.rglob("*.rdb")), done
+    assert done.status == 1 and "does not answer" in done.err
 
 
 def test_slots_do_not_move_to_a_cache_that_would_evict_for_them(local):
