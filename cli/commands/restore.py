@@ -102,8 +102,8 @@ async def run_restore(
                 for part in plan.parts:
                     printer.step(f"{'Comparing' if dry_run else 'Restoring'} {part.snapshot.path.name}")
                     await restorer.restore(server, part, used[part.snapshot.path], choice)
-                await keys.confirm()
                 counts = ArrivalCounts(held=keys.restored) if dry_run else await arrivals.count()
+                await keys.confirm()  # last, because the count takes keys lost in a crash for deleted
             except CliError as problem:
                 partly = [] if dry_run else [_PARTLY_RESTORED]
                 raise CliError(str(problem), [*problem.details, *partly]) from problem

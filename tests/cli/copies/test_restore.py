@@ -8,8 +8,10 @@ from types import SimpleNamespace
 from unittest.mock import Mock
 
 import pytest
+import trio
 
 from shoal.cli.embedded import Cluster, Server
+from shoal.cli.transfer.arrivals import Arrivals
 from shoal.cli.transfer.key_restorer import KeyRestorer
 from shoal.cluster.slots import key_slot
 from shoal.cluster.state.handoff_state import HANDOFFS_FIELD, Handoff, Stage, format_handoffs
@@ -236,3 +238,21 @@ def test_an_index_that_has_not_reached_the_first_shard_is_kept():
         kept = shoal("import", cluster.url, "--from", source.url)
         assert b"price" in second.execute_command("FT._DEFINITIONS")[0]
         assert (kept.status, "search indexes: teas. They were kept" in kept.out) == (1, True)
+
+
+def test_a_restore_fails_if_a_primary_crashes_while_the_keys_are_counted(tmp_path, monkeypatch):
+    count = Arrivals.count
+
+    async def crash_and_count(arrivals: Arrivals):
+        server.kill()
+        await trio.to_thread.run_sync(server.restart)
+        return await count(arrivals)
+
+    with Server(config={"save": ""}) as server:
+        with server.client() as client:
+            client.mset(DATA)
+            assert shoal("backup", server.url, tmp_path).status == 0
+            client.flushall()
+        monkeypatch.setattr(Arrivals, "count", crash_and_count)
+        done = shoal("restore", server.url, tmp_path)
+    assert done.status == 1 and "may lack keys" in done.err, done
