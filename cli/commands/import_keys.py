@@ -432,6 +432,9 @@ async def _finish(
     """Count what has arrived, and delete it from the source unless `copy` is set."""
     counts = await arrivals.count()
     why_kept = ""
+    if copy and counts.deleted:  # the count cannot tell deleted keys from those lost in a crash
+        for importer in importers:
+            await importer.check_receivers()
     if copy:
         for importer in importers:
             importer.journal.discard()

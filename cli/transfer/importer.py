@@ -93,6 +93,12 @@ class Importer:
                 return
         raise CliError("the target keeps restarting or failing over, so it may not hold all keys")
 
+    async def check_receivers(self) -> None:
+        """Raise CliError if a primary that got keys has restarted or failed over since `confirm`."""
+        await self.select()
+        if any(self.journal.batches(except_incarnations=self._target.incarnations.values())):
+            raise CliError("a primary of the target has restarted or been replaced, so it may lack keys")
+
     def list_arrivals(self) -> None:
         """Tell `Arrivals` which keys the target should hold."""
         for expiries in self.journal.expiries():

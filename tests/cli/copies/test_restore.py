@@ -240,6 +240,26 @@ def test_an_index_that_has_not_reached_the_first_shard_is_kept():
         assert (kept.status, "search indexes: teas. They were kept" in kept.out) == (1, True)
 
 
+def test_a_copy_fails_if_a_primary_crashes_while_the_keys_are_counted(monkeypatch):
+    count = Arrivals.count
+
+    async def crash_and_count(arrivals: Arrivals):
+        target.kill()
+        await trio.to_thread.run_sync(target.restart)
+        return await count(arrivals)
+
+    with Server() as source, Server(config={"save": ""}) as target:
+        with source.client() as client:
+            client.mset(DATA)
+        with monkeypatch.context() as patch:
+            patch.setattr(Arrivals, "count", crash_and_count)
+            done = shoal("import", target.url, "--from", source.url, "--copy")
+        assert done.status == 1 and "may lack keys" in done.err, done
+        assert shoal("import", target.url, "--from", source.url, "--copy").status == 0
+        with target.client() as client:
+            assert client.dbsize() == len(DATA)
+
+
 def test_a_restore_fails_if_a_primary_crashes_while_the_keys_are_counted(tmp_path, monkeypatch):
     count = Arrivals.count
 
