@@ -326,9 +326,7 @@ class ClusterMode:
         self._losses.update(self.view)
         if self._single_shard is not None:
             self._single_shard.update()
-        if self.view.myself.is_replica:
-            # The stream may open a slot and delete its keys within one turn. Reads must get ASK at once.
-            self._served_slots.update(self.view, self._context.gates.paused_slots)
+        self._served_slots.update_within_turn(self.view, self._context.gates.paused_slots)
 
     def _publish_sentinel_events(self) -> None:
         for events in self._sentinel_events:

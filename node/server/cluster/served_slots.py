@@ -54,3 +54,17 @@ class ServedSlots:
                     self._table[first : last + 1] = bytes([level]) * (last + 1 - first)
             elif slots:
                 self._table[highest] = level
+
+    def update_within_turn(self, view: ClusterView, paused: int) -> None:
+        """Follow a change of the view before the next command of the same turn.
+
+        A replica's stream may open a slot and delete its keys, so reads must get ASK at once. A primary must
+        accept no write to a slot that a command has opened or given away. It gains no slot here, because the
+        effects that go with that, such as a promotion, wait for the end of the turn.
+        """
+        if view.myself.is_replica:
+            self.update(view, paused)
+            return
+        owned, _, leaving = self._sets
+        gained = without(view.myself.slot_bits, owned)
+        self.update(view, paused | gained, leaving)

@@ -6,7 +6,10 @@ from hashlib import sha1
 
 import pytest
 
+from shoal.cluster.slots import key_slot
 from shoal.node.implementation import IS_COMPILED
+from shoal.node.server.state.command_entry import NOT_SERVED, SERVED
+from tests.cluster.stage import B
 from tests.unit.server.cluster.member import Counted
 
 BODY = """
@@ -93,3 +96,29 @@ def test_exec_after_moved_is_aborted_whatever_was_queued_later(member) -> None:
     replies = [client("GET", key) for key in (member.ours, member.theirs, member.also_ours)]
     assert [reply.split()[0] for reply in replies] == ["QUEUED", "MOVED", "QUEUED"]
     assert client("EXEC") == "EXECABORT Transaction discarded because of previous errors."
+
+
+@pytest.mark.parametrize(
+    "change", [f"SETSLOT % NODE {B}", f"SETSLOT % MIGRATING {B}", "DELSLOTS %", "FLUSHSLOTS", "RESET"]
+)
+def test_a_slot_takes_no_write_in_the_turn_that_gives_it_up(change, member) -> None:
+    """The key would stay on a node to which no client is sent."""
+    client = member.client()
+    slot = key_slot(member.ours.encode())
+    assert client("FLUSHALL") == "OK"
+    client("MULTI")
+    client("CLUSTER", *change.replace("%", str(slot)).split())
+    assert client("EXEC") == ["OK"]
+    assert client("SET", member.ours, 1).startswith(("MOVED", "ASK", "CLUSTERDOWN"))
+    assert client("DBSIZE") == 0
+    assert member.server.gates.served[slot] == NOT_SERVED
+
+
+def test_a_slot_returns_to_the_compiled_dispatcher_at_the_end_of_the_turn(member) -> None:
+    client = member.client()
+    slot = key_slot(member.ours.encode())
+    assert client("CLUSTER", "SETSLOT", slot, "MIGRATING", B) == "OK"
+    assert client("CLUSTER", "SETSLOT", slot, "STABLE") == "OK"
+    assert member.server.gates.served[slot] == NOT_SERVED
+    member.topology_changes()
+    assert member.server.gates.served[slot] == SERVED
