@@ -136,6 +136,7 @@ class DelNode(Command):
             printer,
             migrate_options(options),
             node_id=options.node,
+            deletes_files=False,
         )
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import inspect
 import re
 import subprocess
 import sys
@@ -15,6 +16,7 @@ from shoal import __version__
 from shoal.cli.arguments import build_parser
 from shoal.cli.declarations.command import bind_options
 from shoal.cli.network.addresses import Address
+from shoal.cli.network.client import Credentials
 from tests.cli.conftest import shoal_process
 from tests.patience import DEADLINE_SECONDS
 from tests.peers import REDIS7_CLI, VALKEY8_CLI, needs
@@ -53,6 +55,25 @@ def test_keyword_parameters_get_the_options_of_their_names_unless_they_are_deriv
     options = Namespace(seed="unused", yes=True, count=1, force=True, json=True)
     work = bind_options(run, options, SEED, count=2)
     assert (work.args, work.keywords) == ((SEED,), {"yes": True, "count": 2, "force": True})
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        *("up", "down", "ls", "status", "logs", "scale", "stop 7000", "check-rdb file", "check-aof file"),
+        *(f"{name} {SEED}" for name in ("create", "check", "info", "reshard", "rebalance", "fix")),
+        *(f"{name} {SEED}" for name in ("dashboard", "top", "events")),
+        *(f"{name} {SEED} 7001" for name in ("add-node", "del-node", "failover", "set-timeout", "compare")),
+        *(f"{name} {SEED} word" for name in ("call", "backup", "restore")),
+        f"why key {SEED}",
+        f"import {SEED} --from 7001",
+    ],
+)
+def test_each_parameter_of_a_command_gets_a_value(line: str) -> None:
+    options = build_parser().parse_args(line.split())
+    options.seed = options.request = options.meant = None  # the steps before `bind` set these
+    work = options.declaration.bind(options, Credentials(None, None), None)
+    inspect.signature(work.func).bind(*work.args, **work.keywords)
 
 
 def test_a_parameter_without_an_option_does_not_silently_keep_its_default() -> None:
