@@ -435,7 +435,7 @@ class ClusterMachine:
                 empty_restart.feign_failure_if_empty(context)  # it restarted without the directive
         empty_restart.advance(context)
         own_role.follow_successor(context)
-        if context.promoted_replica is not None:
+        if context.view.promoted_replicas:
             own_role.follow_promoted_replica(context)
         if context.view.keeps_lost_keys:
             drained_shards.discard_if_outdated(context)

@@ -29,8 +29,6 @@ class SlotContext(VotersContext):
     def __init__(self, view: ClusterView, settings: ClusterSettings, rng: Random, dataset: Dataset) -> None:
         super().__init__(view, settings, rng, dataset)
         self.promotion: Promotion | None = None
-        self.promoted_replica: Node | None = None
-        """On a primary: its last replica that became a primary without leaving the shard."""
         self.imported_bits: dict[Node, int] = {}
         """Slots that we imported and that their source may still claim, by source."""
         self.kept_bits = 0

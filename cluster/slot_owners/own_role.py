@@ -33,7 +33,7 @@ def become_replica(context: SlotContext, primary: Node) -> None:
     for slot in slots_of(context.kept_bits & view.importing_bits):
         view.mark_importing(slot, None)  # our new primary does not know these marks, and would never end them
     context.kept_bits = 0
-    context.promoted_replica = None
+    view.promoted_replicas = frozenset()
     if not primary.is_in_shard_of(me):
         abandoned_copy.report(context)
         view.close_all_slots()
@@ -84,6 +84,7 @@ def leave_shard(context: SlotContext) -> None:
         me.shard_id = context.random_id()  # it lacks its old shard's data
     context.data_shard = ""
     view.former_shard_ids = frozenset()
+    view.promoted_replicas = frozenset()
     if me.is_replica:
         become_primary(context)
         context.emit(ResetDataset())
@@ -145,11 +146,11 @@ def follow_promoted_replica(context: SlotContext) -> None:
     The rule: a primary without slots follows a replica that it has seen take over, whatever keys it holds.
     """
     me = context.myself
-    replica = context.promoted_replica
-    if replica is None or me.slot_count or context.is_durable:  # a durable primary goes by the term
+    if me.is_replica or me.slot_count or context.is_durable:  # a durable primary goes by the term
         return
-    if replica is successor_of(context.view, me):
-        follow_new_owner(context, replica)
+    successor = successor_of(context.view, me)
+    if successor is not None and successor.id in context.view.promoted_replicas:
+        follow_new_owner(context, successor)
 
 
 def recognize_successor(context: SlotContext, sender: Node, shard_id: str | None) -> None:

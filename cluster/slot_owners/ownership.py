@@ -419,7 +419,7 @@ def receive_role(context: SlotContext, sender: Node, header: Header, shard_id: s
         if not sender.is_primary:
             # After a reset, Redis keeps its shard ID, but Shoal takes a new one.
             if sender.primary is context.myself and sender.runs_shoal and shard_id == sender.shard_id:
-                context.promoted_replica = sender
+                context.view.promoted_replicas |= {sender.id}
             # As a replica it announced its primary's epoch. After a reset, its own may be lower.
             sender.config_epoch = header.config_epoch
             _record_promotion(context, sender, header.config_epoch, header.slots, shard_id)
@@ -431,6 +431,7 @@ def receive_role(context: SlotContext, sender: Node, header: Header, shard_id: s
         if primary is not None:
             _accept_indirect_claim(context, primary, header.config_epoch, header.slots)
         context.view.unassign(sender.slot_bits)
+        context.view.promoted_replicas -= {sender.id}
         sender.is_primary = False
         sender.is_replica = True
         sender.migrate_to = False

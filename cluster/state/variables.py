@@ -107,6 +107,8 @@ class Variables:
     """The shards that have given away all keys while one of their nodes was away (see drained_shards.py)."""
     keeps_lost_keys: bool = flag("keepsLostKeys")
     """Whether our shard has lost its last slot, and we have kept its keys and got no others since."""
+    promoted_replicas: frozenset[str] = ids("promotedReplicas")
+    """On a primary: its replicas that have become primaries without leaving the shard (see own_role.py)."""
     last_loss: LossRecord | None = variable("lastLoss", None, parse_loss_record)
     """Our latest report of discarded writes. No rule reads it."""
     forgotten_voters: frozenset[str] = ids("votersForgotten")

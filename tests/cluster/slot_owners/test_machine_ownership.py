@@ -174,6 +174,16 @@ def test_a_drained_primary_with_imported_keys_follows_its_promoted_replica(is_pr
     assert stage.view.myself.primary is stage.view.nodes[D]
 
 
+def test_the_promotion_of_a_replica_is_saved_until_it_is_a_replica_again() -> None:
+    """The primary may restart before it loses its last slots."""
+    stage = Stage(A)
+    promote_replica_without_slots(stage, flags=OF_SHOAL)
+    assert stage.emitted(fx.PersistConfig)
+    assert stage.machine.saved().promoted_replicas == {D}
+    stage.receive(D, stage.ping(D))
+    assert not stage.machine.saved().promoted_replicas
+
+
 @pytest.mark.parametrize(("flags", "shard_id"), [(OF_SHOAL, D), (MessageFlag.EXT_DATA, A)])
 def test_a_drained_primary_keeps_imported_keys_if_its_replica_may_have_been_reset(flags, shard_id) -> None:
     """A reset gives a Shoal node another shard ID. Redis keeps its own."""
