@@ -104,7 +104,8 @@ def _waits_for_migrate(gates: Gates, commands: Commands) -> bool:
     key through a pattern, and would then store another result on the replicas.
     """
     keys = keys_to_write(commands)
-    if keys is ANY_KEY or (keys and any(entry.script_at for entry, _ in commands)):
+    has_queued_script = len(commands) > 1 and any(entry.script_at for entry, _ in commands)
+    if keys is ANY_KEY or (keys and has_queued_script):
         gates.holds_migrate = True
         return True
     return not gates.migrating_keys.isdisjoint(keys)
