@@ -19,6 +19,7 @@ from shoal.cli.network.client import Command
 from shoal.cli.topology.discovery import expect_text
 from shoal.cli.topology.views import NodeEntry, Topology, parse_cluster_nodes
 from shoal.cluster.slot_sets import bits_of, slots_of
+from shoal.support.error_texts import KnownError
 
 
 class SlotGuard:
@@ -79,6 +80,8 @@ class SlotGuard:
                 where = f"slot {slot}, {route.source.address} to {route.target.address}"
                 self.refused[slot] = ReplyError(f"{where}: {reply}")
         await route.source.call_many(_undo(before, changed - ours))
+        if any(map(KnownError.PEER_IS_NOT_A_PRIMARY.matches, outcome[1:])):
+            raise UnavailableError(f"{route.target.address} has become a replica")
         return [slot for slot in slots if slot in ours and slot not in self.refused]
 
     def _changes_target(self, route: Route, slot: int) -> bool:

@@ -131,6 +131,8 @@ class PlanRunner:
                     running = await running_migrations(self._cluster)
                     view = await self._cluster.load()  # a migration may have ended since the last view
                     moves = moves_left(before, view, left)
+                    if moves is not None and not all(_ends_agree(view, move) for move in moves):
+                        moves = None
                     for move in moves or ():
                         await self._introduce_source(view, move)
                     all_serve = all(sees_whole_cluster(node.cluster_info) for node in view.primaries)
@@ -215,6 +217,12 @@ def moves_left(
     return [
         Move(source, target, tuple(slots)) for (source, target), slots in routes.items() if source != target
     ]
+
+
+def _ends_agree(view: Topology, move: Move) -> bool:
+    """Whether the source and the target know each other as primaries. SETSLOT is refused until then."""
+    ends = {move.source, move.target}
+    return all(ends <= {entry.id for entry in view.find(end).view if entry.is_primary} for end in ends)
 
 
 def _current_primary(target: str, before: Topology, now: Topology, owners: Mapping[int, str]) -> str:

@@ -393,7 +393,7 @@ async def _may_be_durable(node: Client) -> bool:
 
 
 def _expect_done(reply: Reply, doing: str) -> None:
-    """Check a SETSLOT reply. If the node became a replica, the move can resume with its successor."""
-    if isinstance(reply, ReplyError) and KnownError.NOT_A_PRIMARY.matches(reply):
+    """Check a SETSLOT reply. If either node became a replica, the move can resume with its successor."""
+    if KnownError.NOT_A_PRIMARY.matches(reply) or KnownError.PEER_IS_NOT_A_PRIMARY.matches(reply):
         raise UnavailableError(f"{reply} ({doing})")
     expect_ok(reply, doing)

@@ -39,6 +39,8 @@ class KnownError(Enum):
     IS_OWN_PRIMARY = r"my master"
     """A replica cannot forget its primary."""
     NOT_A_PRIMARY = r"only with masters"
+    PEER_IS_NOT_A_PRIMARY = r"Target node is not a master"
+    """SETSLOT names a replica, as the source or as the target."""
     ALREADY_OWNER = r"already the owner"
     SLOT_HAS_KEYS = r"still hold keys"
     PAYLOAD_VERSION = r"^ERR DUMP payload version"

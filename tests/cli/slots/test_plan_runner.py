@@ -198,6 +198,37 @@ def test_a_reshard_resumes_after_a_manual_failover(shards: list[str], end: int) 
     assert shoal("check", third, "--search-multiple-owners").status == 0
 
 
+@pytest.mark.parametrize(
+    ("end", "step"), [(0, "_mark_target"), (1, "_mark_source")], ids=["source", "target"]
+)
+def test_a_reshard_resumes_if_a_mark_would_name_a_replica(
+    shards: list[str], monkeypatch: pytest.MonkeyPatch, end: int, step: str
+) -> None:
+    source, target, third = shards[:3]
+    keys = keys_in_slots(range(6), 5)
+    fill(source, keys)
+    leaving, successor, other_end = shards[end], shards[end + 3], shards[1 - end]
+    wait_for_replica(port(leaving))
+    mark = getattr(SlotMover, step)
+
+    def is_replica(address: str, viewer: str) -> bool:
+        wanted = node_id(address)
+        return any(line.id == wanted and line.primary_id for line in parse_cluster_nodes(nodes_text(viewer)))
+
+    async def fail_over_first(mover: SlotMover, route: Route, slots: Sequence[int]):
+        monkeypatch.undo()
+        ask(successor, "CLUSTER FAILOVER")
+        eventually(lambda: is_replica(leaving, other_end), "the other end knows of the failover")
+        return await mark(mover, route, slots)
+
+    monkeypatch.setattr(SlotMover, step, fail_over_first)
+    done = shoal(*reshard(source, target))
+    assert done.status == 0, done
+    assert "Going on as soon as all slots are served again." in done.out
+    assert read(successor if end else target, keys)
+    assert shoal("check", third, "--search-multiple-owners").status == 0
+
+
 def test_a_reshard_resumes_when_the_target_knows_no_owner_of_an_open_slot(shards: list[str]) -> None:
     source, target, third, successor = shards[:4]
     keys = keys_in_slots(range(6), 5)
