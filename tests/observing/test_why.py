@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sys
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack
 
 import hiredis
 import pytest
@@ -17,7 +17,7 @@ from tests.patience import attempts
 from tests.peers import REDIS7_SERVER, needs
 from tests.processes.launcher import SHOAL
 from tests.processes.nodes import ask, form_cluster, running_cluster, running_node, running_nodes
-from tests.processes.persistence.full_disks import fill_disk, on_small_disk
+from tests.processes.persistence.full_disks import fill, fill_disk, on_small_disk
 
 pytestmark = pytest.mark.processes
 
@@ -189,8 +189,9 @@ def test_full_disk(tmp_path):
     ) as node:
         form_cluster([node], 1)
         filler = fill_disk(node)
-        node.ask("SET", "key", "x" * 10_000)
-        with suppress(hiredis.ReplyError):
+        # A save of nodes.conf may still free a few pages, in which a small snapshot would fit.
+        fill(node)
+        with pytest.raises(hiredis.ReplyError, match="No space"):
             node.ask("SAVE")
         text = expect(["disk-full"], node.address)
         assert "cannot write the AOF" in text
