@@ -47,6 +47,10 @@ def test_a_former_spare_may_discard_the_old_files_of_another_shard() -> None:
     assert Settings().run(541631908).problem == ""
 
 
+def test_a_shared_change_counts_although_its_node_leaves_before_the_reply() -> None:
+    assert Settings(seconds=10, features=("all",)).run(1730311).problem == ""
+
+
 @pytest.mark.parametrize("bug", bugs_of(""))
 def test_a_planted_bug_is_found(bug: str) -> None:
     """`python -m tests.sim --find-bugs` does the same with ordinary runs, which takes longer."""

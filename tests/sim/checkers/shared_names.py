@@ -21,6 +21,7 @@ from typing import TYPE_CHECKING, Any
 
 import hiredis
 
+from shoal.node.server.state.client_state import BlockReason
 from tests.sim.checkers import Checker, Violation
 from tests.sim.nodes.client import Command
 from tests.sim.nodes.node import Node
@@ -36,6 +37,13 @@ def value_in(text: str) -> int | None:
     return int(found[1]) if found else None
 
 
+def is_waiting_in(node: Node, command: Command) -> bool:
+    """Whether a client of the node waits for a majority to get this change."""
+    argv = [part if isinstance(part, bytes) else str(part).encode() for part in command]
+    sessions = node.server.blocked.waiting_for(BlockReason.SHARDS)
+    return any(list(session.blocked.argv) == argv for session in sessions)
+
+
 @dataclass
 class Change:
     value: int | None
@@ -45,6 +53,8 @@ class Change:
     ended_ms: float = inf
     """When it got any reply, or its node had died."""
     is_refused: bool = False
+    has_begun: bool = False
+    """Whether its node has blocked the client for it as a member. Its reply then speaks for the cluster."""
     has_missed_reset: bool = False
     """Whether it had yet to run when its node was reset. A soft reset keeps the node's ID."""
 
@@ -168,9 +178,11 @@ class SharedNames(Checker):
             self._started_ms[node] = self.world.scheduler.now
 
     def turned(self, node: Node) -> None:
-        if node.is_alive and len(node.view.nodes) == 1 and not node.view.size:
-            for receiver, name, change in self._unanswered:
-                if receiver is node and name is not self._edited and name.value_on(node) != change.value:
+        for receiver, name, change in self._unanswered:
+            if receiver is node and node.is_alive and name is not self._edited and not change.has_begun:
+                if len(node.view.nodes) > 1 or node.view.size:
+                    change.has_begun = is_waiting_in(node, name.command(change.value))
+                elif name.value_on(node) != change.value:
                     change.has_missed_reset = True
         if node in self._started_ms and node.is_alive and node.server.shared_state.has_caught_up:
             started_ms = self._started_ms.pop(node)
