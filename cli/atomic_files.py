@@ -5,17 +5,30 @@ from __future__ import annotations
 import errno
 import os
 import secrets
+import shutil
+from io import BytesIO
 from pathlib import Path
+from typing import BinaryIO
 
 _CANNOT_SYNC_FOLDERS = frozenset({errno.EINVAL, errno.EBADF, errno.ENOTSUP, errno.EACCES})
 
 
 def replace_file(path: Path, data: bytes, mode: int = 0o666) -> None:
     """Create or replace a file atomically, and wait until it is on disk. Raises OSError."""
+    _replace(path, BytesIO(data), mode)
+
+
+def copy_file(source: Path, path: Path) -> None:
+    """Like `replace_file`, with the contents and permissions of `source`."""
+    with source.open("rb") as content:
+        _replace(path, content, source.stat().st_mode & 0o777)
+
+
+def _replace(path: Path, content: BinaryIO, mode: int) -> None:
     temporary = path.with_name(f"{path.name}.tmp-{secrets.randbits(32)}")
     try:
         with open(os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode), "wb") as file:
-            file.write(data)
+            shutil.copyfileobj(content, file)
             file.flush()
             os.fsync(file.fileno())
         temporary.replace(path)

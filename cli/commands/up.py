@@ -33,7 +33,7 @@ from shoal.cli.local.ports import require_free_ports, require_free_socket
 from shoal.cli.local.single_nodes import require_restartable, start_node
 from shoal.cli.local.startup import when_ready
 from shoal.cli.local.state import LocalCluster, load_state, locked, node_directory, require_state, save_state
-from shoal.cli.local.storage_switch import switch_aof
+from shoal.cli.local.storage_switch import turn_aof_off
 from shoal.cli.local.voting import let_replicas_vote
 from shoal.cli.local.watchdog import stop_nodes_if_killed
 from shoal.cli.network.addresses import Address
@@ -266,10 +266,11 @@ async def _bring_up(
     """
     try:
         async with when_ready(cluster, members, credentials, printer) as links:
-            for port, wanted in nodes.aof_switches.items():
-                state = "on" if wanted.uses_aof else "off"
-                printer.step(f"Turning the AOF of node {port} {state}, with its data")
-                await switch_aof(links[Address(cluster.host, port)], wanted)
+            for port in nodes.new_aofs:
+                printer.step(f"Turning the AOF of node {port} on, with its data")
+            for port, storage in nodes.unwanted_aofs.items():
+                printer.step(f"Turning the AOF of node {port} off, with its data")
+                await turn_aof_off(links[Address(cluster.host, port)], storage)
             if not cluster.formed:
                 await let_replicas_vote(directory, cluster, list(links.values()))
             return await read_banner(cluster, links, credentials)

@@ -20,7 +20,7 @@ _TEMPORARY = (
     f"{SETTINGS_FILE}.[0-9]*.tmp",
     f"{SETTINGS_FILE}.tmp-[0-9]*",
 )
-_AOF_ENDINGS = (".manifest", ".off", ".[0-9]*.base.rdb", ".[0-9]*.base.aof", ".[0-9]*.incr.aof")
+_AOF_ENDINGS = ("", ".manifest", ".off", ".[0-9]*.base.rdb", ".[0-9]*.base.aof", ".[0-9]*.incr.aof")
 
 
 def require_unused(directory: Path, ports: Iterable[int]) -> None:
@@ -106,8 +106,10 @@ def _node_files(node_dir: Path, storage: Storage) -> list[Path]:
     endings = ("reserve", "[12].reserve", "boot", "boot.tmp", "shared", "shared.tmp", "tmp-[0-9]*")
     beside = (*_TEMPORARY, *(f"{nodes}.{ending}" for ending in endings))
     in_aof = (*_TEMPORARY, f"temp-{aof}.*", *(aof + ending for ending in _AOF_ENDINGS))
+    single_aofs = (aof, f"{aof}.tmp-[0-9]*", f"{aof}{UNUSED_AOF_SUFFIX}[0-9]*")
     return [
         storage.snapshot,
+        *(path for pattern in single_aofs for path in storage.snapshot.parent.glob(pattern)),
         *storage.snapshot.parent.glob(f"{escape(storage.snapshot.name)}.kept-*"),
         storage.nodes_file,
         *(path for pattern in beside for path in node_dir.glob(pattern)),

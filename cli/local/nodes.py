@@ -31,7 +31,8 @@ from shoal.cli.local.state import (
     require_state,
     writing_to,
 )
-from shoal.cli.local.storage import Storage, plan_aof_switch, start_directives
+from shoal.cli.local.storage import Storage, needs_conversion
+from shoal.cli.local.storage_switch import adopt_snapshot, set_aside
 from shoal.cli.local.unsaved import explain_unsaved, find_unsaved, is_any_node_saving
 from shoal.cli.supervisor.launch import OUTPUT_FILE
 from shoal.cli.supervisor.processes import Child, Launch, spawn
@@ -64,8 +65,10 @@ class LocalNodes:
         self._directory = directory
         self._command = command
         self._children: dict[int, Child] = {}
-        self.aof_switches: dict[int, Storage] = {}
-        """The nodes that started with other persistence than they should have (see storage.py)."""
+        self.new_aofs: list[int] = []
+        """The nodes whose snapshot has become their AOF."""
+        self.unwanted_aofs: dict[int, Storage] = {}
+        """The nodes that started with an AOF only to load it. They need `turn_aof_off`."""
 
     def start(self, ports: Sequence[int]) -> dict[int, ProcessIdentity]:
         """Start these nodes. Raises CliError if the program cannot run or the directory is not writable."""
@@ -98,12 +101,7 @@ class LocalNodes:
         if self._cluster.plain_port:
             _convert_to_plain(node_dir)
         values = effective_values(node_dir, self._command.directives, self._command.include_folder)
-        old = Storage.of(node_dir, self._cluster.directives, self._cluster.include_folder)
-        new = Storage.from_values(node_dir, values)
-        if self._cluster.formed and (wanted := plan_aof_switch(old, new)):
-            self.aof_switches[port] = wanted
-        elif not new.uses_aof and new.manifest.exists():
-            new.off_marker.touch()  # an edit of server.conf may turn the AOF on again
+        self._prepare_data(port, Storage.from_values(node_dir, values))
         location = {
             "port": str(port),
             "bind": self._cluster.listens_on,
@@ -118,12 +116,28 @@ class LocalNodes:
         location |= announcement(self._cluster, values)
         directives = [word for name, value in location.items() for word in (f"--{name}", value)]
         directives += with_pinned_location(self._command.directives, self._command.include_folder, location)
-        directives += start_directives(self.aof_switches.get(port))
+        if port in self.unwanted_aofs:
+            directives += ["--appendonly", "yes"]
         directives += ["--daemonize", "no"]  # otherwise the tool would lose the process
         for directive in EXTRA_PORTS:
             if extra := extra_port(directive, self._cluster, self._command.directives, port):
                 directives += [f"--{directive}", str(extra)]
         return Launch([str(settings), *directives], node_dir)
+
+    def _prepare_data(self, port: int, new: Storage) -> None:
+        """Make sure that a node loads its latest data (see storage.py). Raises CliError or OSError."""
+        cluster = self._cluster
+        old = Storage.of(node_directory(self._directory, port), cluster.directives, cluster.include_folder)
+        must_convert = cluster.formed and needs_conversion(old, new)
+        if must_convert and new.uses_aof:
+            adopt_snapshot(new)
+            self.new_aofs.append(port)
+        elif must_convert:
+            self.unwanted_aofs[port] = new
+        elif not new.uses_aof and new.manifest.exists():
+            new.off_marker.touch()  # an edit of server.conf may turn the AOF on again
+        elif not new.uses_aof and cluster.formed:
+            set_aside(new.single_file_aof)  # a failed start may have left it, and it has no marker
 
     def remember_node_timeout(self) -> None:
         """Write a timeout from the directives to each server.conf, once the nodes have accepted it."""

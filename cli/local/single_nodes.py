@@ -25,7 +25,7 @@ from shoal.cli.local.state import (
     save_state,
     writing_to,
 )
-from shoal.cli.local.storage_switch import switch_aof
+from shoal.cli.local.storage_switch import turn_aof_off
 from shoal.cli.network.addresses import BUS_PORT_OFFSET, MAX_PORT, Address
 from shoal.cli.network.client import Credentials, connected
 from shoal.cli.tasks import POLL_SECONDS, first_of
@@ -67,9 +67,9 @@ async def start_node(
     started = nodes.start([port])
     save_state(directory, cluster.with_processes(started))
     await first_of(lambda: _wait_until_loaded(address, credentials), nodes.fail_on_first_exit)
-    if port in nodes.aof_switches:  # CONFIG SET or an edit of server.conf has changed its persistence
+    if port in nodes.unwanted_aofs:  # CONFIG SET or an edit of server.conf has changed its persistence
         async with connected(address, credentials) as link:
-            await switch_aof(link, nodes.aof_switches[port])
+            await turn_aof_off(link, nodes.unwanted_aofs[port])
     return started[port]
 
 

@@ -2,8 +2,9 @@
 
 Why it matters: a node with `appendonly yes` loads only its AOF, and any other node loads only its snapshot.
 After a change it would start empty or outdated, and its next save would overwrite the good file.
-The rule: the node starts in the mode of the file that has its data. CONFIG SET then switches it, and the
-node writes the other file itself. A new name for a file that holds data is refused.
+The rule: the file that the node will load gets the data, and no write is accepted without an AOF that is
+wanted. So a snapshot becomes the AOF before the start. To go the other way, the node starts with its AOF,
+saves, and then turns it off. A new name for a file that holds data is refused.
 An AOF that was on all the time has the data. Otherwise, the newer file has it.
 """
 
@@ -18,7 +19,6 @@ from shoal.cli.local.directives import effective_values
 from shoal.cli.local.state import CONFIG_FILE
 
 UNUSED_AOF_SUFFIX = ".unused-"
-ON_SIGTERM = "shutdown-on-sigterm"
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,8 +30,6 @@ class Storage:
     aof_folder: Path
     aof_name: str
     nodes_file: Path
-    skips_final_save: bool
-    """Whether SIGTERM saves no snapshot, only because there are no save rules."""
 
     @classmethod
     def of(cls, node_dir: Path, directives: Sequence[str], include_folder: str = "") -> Storage:
@@ -46,7 +44,6 @@ class Storage:
             folder / values.get("appenddirname", "appendonlydir"),
             values.get("appendfilename", "appendonly.aof"),
             folder / values.get("cluster-config-file", CONFIG_FILE),
-            values.get("save") == "" and values.get(ON_SIGTERM, "default").lower() == "default",
         )
 
     @property
@@ -63,9 +60,14 @@ class Storage:
         return self.aof_folder / f"{self.aof_name}.off"
 
     @property
+    def single_file_aof(self) -> Path:
+        """The AOF of Redis 6. A later server without a manifest moves it into `aof_folder`, as the base."""
+        return self.snapshot.with_name(self.aof_name)
+
+    @property
     def has_aof(self) -> bool:
         """Whether there is an AOF: a manifest, or the single file of Redis 6."""
-        return self.manifest.exists() or self.snapshot.with_name(self.aof_name).exists()
+        return self.manifest.exists() or self.single_file_aof.exists()
 
     def is_data_in_aof(self) -> bool | None:
         """Whether a stopped node's latest data is in its AOF (True) or snapshot (False).
@@ -85,8 +87,8 @@ class Storage:
         return any(path.stat().st_mtime_ns > saved for path in increments)
 
 
-def plan_aof_switch(old: Storage, new: Storage) -> Storage | None:
-    """Return `new` if the node must start with the opposite `appendonly` to load its data, or else None.
+def needs_conversion(old: Storage, new: Storage) -> bool:
+    """Whether the node's data is in the file that `new` would ignore.
 
     Raises CliError if `new` renames a file that exists.
     """
@@ -100,18 +102,4 @@ def plan_aof_switch(old: Storage, new: Storage) -> Storage | None:
     in_aof = old.is_data_in_aof()
     if in_aof is None:  # the user may have moved the files to their new names
         in_aof = new.is_data_in_aof()
-    return None if in_aof in (None, new.uses_aof) else new
-
-
-def start_directives(wanted: Storage | None) -> list[str]:
-    """Return the persistence with which a node loads its data, before it is switched to `wanted`.
-
-    The node accepts writes before the switch. If that never comes, a stop must still save them.
-    A save rule would do that too, but the node could share it with the cluster.
-    """
-    if wanted is None:
-        return []
-    if not wanted.uses_aof:
-        return ["--appendonly", "yes"]
-    final_save = [f"--{ON_SIGTERM}", "save"] if wanted.skips_final_save else []
-    return ["--appendonly", "no", *final_save]
+    return in_aof not in (None, new.uses_aof)

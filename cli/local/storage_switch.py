@@ -1,45 +1,50 @@
-"""Turns a started node's AOF on or off, if it had to load its data with the former `appendonly`."""
+"""Moves a node's data between its snapshot and its AOF, when `appendonly` changes (see storage.py)."""
 
 from __future__ import annotations
 
 import math
 import time
+from pathlib import Path
 
 import trio
 
+from shoal.cli.atomic_files import copy_file
 from shoal.cli.errors import CliError, ReplyError
-from shoal.cli.local.storage import ON_SIGTERM, UNUSED_AOF_SUFFIX, Storage
+from shoal.cli.local.storage import UNUSED_AOF_SUFFIX, Storage
 from shoal.cli.network.client import Client
 from shoal.cli.tasks import POLL_SECONDS
-from shoal.cli.topology.discovery import expect_text
-from shoal.cli.topology.info_fields import parse_info
 from shoal.support.error_texts import KnownError
 
 
-async def switch_aof(link: Client, wanted: Storage) -> None:
-    """Turn the AOF on or off, and return when the file that the next start loads is complete."""
-    if wanted.uses_aof:
-        await link.call("CONFIG", "SET", "appendonly", "yes")
-        await _wait_for_aof(link)
-        wanted.off_marker.unlink(missing_ok=True)  # only Shoal removes it by itself
-        if wanted.skips_final_save:  # see `start_directives`
-            await link.call("CONFIG", "SET", ON_SIGTERM, "default")
-        return
+def adopt_snapshot(storage: Storage) -> None:
+    """Make a copy of a stopped node's snapshot its AOF. Raises OSError.
+
+    After an interruption at any step, the snapshot still has the data.
+    """
+    set_aside(storage.single_file_aof)
+    if storage.manifest.exists():
+        _set_folder_aside(storage)
+    if storage.snapshot.is_file():  # `dbfilename` may be empty
+        copy_file(storage.snapshot, storage.single_file_aof)
+
+
+async def turn_aof_off(link: Client, storage: Storage) -> None:
+    """Save the data that a node has loaded from its AOF, and then turn that off. Raises CliError."""
     await _save(link)  # if the node cannot save, it keeps its AOF
     await link.call("CONFIG", "SET", "appendonly", "no")
-    if wanted.aof_folder.exists():  # it must never be taken for current again
-        wanted.aof_folder.rename(f"{wanted.aof_folder}{UNUSED_AOF_SUFFIX}{time.time_ns() // 1_000_000}")
+    _set_folder_aside(storage)
 
 
-async def _wait_for_aof(link: Client) -> None:
-    """Wait for the rewrite that creates the AOF. Raises CliError if it fails."""
-    while True:
-        state = parse_info(expect_text(await link.call("INFO", "persistence")))
-        if state.get("aof_last_bgrewrite_status") != "ok":
-            raise CliError(f"{link.address} cannot write its AOF; see its log. Its snapshot has the data.")
-        if state.get("aof_rewrite_in_progress") == state.get("aof_rewrite_scheduled") == "0":
-            return
-        await trio.sleep(POLL_SECONDS)
+def _set_folder_aside(storage: Storage) -> None:
+    if unused := set_aside(storage.aof_folder):
+        (unused / storage.off_marker.name).unlink(missing_ok=True)
+
+
+def set_aside(path: Path) -> Path | None:
+    """Give a file or folder a name that no node loads, and return that. None if it does not exist."""
+    if not path.exists():
+        return None
+    return path.rename(f"{path}{UNUSED_AOF_SUFFIX}{time.time_ns() // 1_000_000}")
 
 
 async def _save(link: Client) -> None:

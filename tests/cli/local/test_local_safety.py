@@ -9,6 +9,7 @@ import pytest
 
 from shoal.cli.commands import up
 from shoal.cli.errors import CliError
+from shoal.cli.local import single_nodes
 from shoal.cli.local.directives import merge, without_secrets
 from shoal.cli.local.state import load_state, require_state
 from tests.cli.conftest import SHOAL_SERVER, client, shoal, shoal_process
@@ -86,8 +87,9 @@ def test_the_aof_of_a_single_rewrite_is_not_loaded_over_a_newer_snapshot(local):
     assert (local.ask("GET", "key"), local.ask("INFO")["aof_enabled"]) == ("value", 1)
 
 
-def test_a_start_that_fails_before_the_aof_is_on_keeps_the_writes_since(local, monkeypatch):
-    async def write_and_fail(link, wanted):
+def test_a_start_that_fails_while_it_turns_the_aof_on_keeps_the_writes_since(local, monkeypatch):
+    async def write_and_fail(cluster, links, credentials):
+        (link,) = links.values()
         await link.call("INCR", "count")
         raise CliError("interrupted")
 
@@ -95,12 +97,43 @@ def test_a_start_that_fails_before_the_aof_is_on_keeps_the_writes_since(local, m
     local.ask("INCR", "count")
     local.succeeds("down")
     with monkeypatch.context() as patch:
-        patch.setattr(up, "switch_aof", write_and_fail)
+        patch.setattr(up, "read_banner", write_and_fail)
         assert "interrupted" in local.fails("up", "--detach", *AOF, "--save", "")
     local.succeeds("up", "--detach", *AOF, "--save", "")
     assert local.ask("GET", "count") == "2"
     with client(local.address(0)) as connection:
         assert connection.config_get("shutdown-on-sigterm") == {"shutdown-on-sigterm": "default"}
+
+
+def test_an_interrupted_restart_that_turns_the_aof_on_accepts_no_write_without_it(local, monkeypatch):
+    wait_until_loaded = single_nodes._wait_until_loaded
+
+    async def wait_and_fail(address, credentials):
+        await wait_until_loaded(address, credentials)
+        raise CliError("interrupted")
+
+    local.succeeds("up", "--detach", "--standalone")
+    local.ask("INCR", "count")
+    configure(local, 'appendonly yes\nsave ""\nshutdown-on-sigterm now')
+    with monkeypatch.context() as patch:
+        patch.setattr(single_nodes, "_wait_until_loaded", wait_and_fail)
+        assert local.on_node("restart").status == 1
+    assert local.ask("INCR", "count") == 2
+    assert local.on_node("restart").status == 0
+    assert local.ask("GET", "count") == "2"
+
+
+def test_the_aof_that_a_refused_start_has_prepared_is_not_loaded_later(local):
+    local.succeeds("up", "--detach", "--standalone")
+    local.succeeds("down")
+    assert "no-such" in local.fails("up", "--detach", *AOF, "--no-such", "1")
+    local.succeeds("up", "--detach")
+    local.ask("SET", "key", "value")
+    configure(local, "appendonly yes")
+    assert local.on_node("restart").status == 0
+    assert local.ask("GET", "key") == "value"
+    local.succeeds("down", "--delete")
+    assert not local.directory.exists()
 
 
 def test_directives_are_remembered_and_printed_unless_they_were_refused(local):
