@@ -144,7 +144,7 @@ class ClusterNodeRuntime(NodeRuntime):
     def use_nodes_file_saves(self, saves: NodesFileSaves) -> None:
         """Write nodes.conf through `saves`, and make it durable before any data file."""
         self.config_saves = saves
-        self.append_only.appender.sync_first = self.snapshots.sync_first = saves.sync_before_data
+        self.append_only.directory.disk.nodes_file_sync = saves.sync_before_data
         saves.replace_data_files = self._replace_data_files
         saves.start_task = self._start_task
         saves.on_fsynced = self._wake_migrations

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import time
 from collections.abc import Awaitable, Callable
-from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -107,11 +106,6 @@ class AofAppender:
         self.increment: IncrementalFile | None = None
         self.start_soon: StartSoon = lambda task: None
         """Starts a task. The node sets it once trio is running."""
-        self.sync_first: Callable[[], Callable[[], None] | None] = lambda: None
-        """Returns the fsync of nodes.conf that must precede one of the data, if any.
-
-        The node sets this to `NodesFileSaves.sync_before_data`.
-        """
         self._clock = clock
         self._unwritten = b""
         """The buffer: bytes that were appended, but whose write has failed or is postponed."""
@@ -231,9 +225,7 @@ class AofAppender:
         if self.increment is None or self._skips_fsync():
             return
         started = self._clock()
-        if first := self.sync_first():
-            with suppress(OSError):  # retried later; it must not keep data from being saved
-                first()
+        self.disk.sync_nodes_file(with_timeout=False)
         try:
             for earlier in self._unsynced_earlier():
                 earlier.sync()
@@ -308,7 +300,7 @@ class AofAppender:
         dataset = self.server.context.datasets_received
         # The position becomes durable only if all writes so far are in this file, or in fsynced ones.
         covers_all = not self._unwritten and not self._retiring and increment is self.increment
-        await self.sync_nodes_file_in_background()
+        await self.disk.sync_nodes_file_in_background()
         try:
             await increment.sync_in_thread()
         except OSError as error:
@@ -323,18 +315,6 @@ class AofAppender:
                 self._recovered()
         finally:
             state.pending_fsyncs -= 1
-
-    async def sync_nodes_file_in_background(self) -> None:
-        """Make nodes.conf durable before data that was written after it. A failure is retried later."""
-        if first := self.sync_first():
-            with suppress(OSError):
-                await self.disk.in_background(first)
-
-    def sync_nodes_file(self) -> None:
-        """Like `sync_nodes_file_in_background`, but block the node."""
-        if first := self.sync_first():
-            with suppress(OSError):
-                self.disk.with_timeout(first)
 
     # --- when the disk fails -----------------------------------------------------------------------
 
@@ -391,7 +371,7 @@ class AofAppender:
     async def _retire(self, old: IncrementalFile) -> None:
         """Fsync and close an increment that gets no more writes."""
         try:
-            await self.sync_nodes_file_in_background()
+            await self.disk.sync_nodes_file_in_background()
             await old.sync_in_thread()
         except OSError as error:
             if self.increment is not None:  # otherwise the file is obsolete

@@ -70,7 +70,7 @@ class AofRewrite:
         """Do steps 2 to 4 in the background. Returns False if the rewrite was aborted."""
         try:
             await self._base.write(self._server.config)
-            await self._appender.sync_nodes_file_in_background()
+            await self._directory.disk.sync_nodes_file_in_background()
             if not self._is_aborted:
                 self._base.rename(self._directory.path(self._next_base.name))
                 self._replace_manifest()
@@ -95,7 +95,7 @@ class AofRewrite:
         """Do steps 1 to 4, blocking the node."""
         directory = self._directory
         disk = directory.disk
-        self._appender.sync_nodes_file()
+        disk.sync_nodes_file()
         encoder = self._encoder()
         temporary = directory.temporary_base(os.getpid())
         try:

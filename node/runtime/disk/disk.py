@@ -62,6 +62,14 @@ class Disk:
         """Times the fsyncs. This default has no timeout. `DiskMonitor` puts the server's in its place."""
         return DiskWatch()
 
+    @cached_property
+    def nodes_file_sync(self) -> Callable[[], Callable[[], None] | None]:
+        """Returns the fsync of nodes.conf that must precede one of the data, if any.
+
+        This default has none. A cluster node puts `NodesFileSaves.sync_before_data` in its place.
+        """
+        return lambda: None
+
     def replace(
         self,
         path: Path,
@@ -189,6 +197,28 @@ class Disk:
             self.system.block_on(future, WATCH_STEP_SECONDS)
             self.watch.advance(self.system.steady_ms())
         future.result()
+
+    # --- nodes.conf before the data ----------------------------------------------------------------
+
+    def sync_nodes_file(self, *, with_timeout: bool = True) -> None:
+        """Make nodes.conf durable before data that was written after it, while blocking the node.
+
+        A failure is retried later, and must not keep the data from being saved.
+        """
+        sync = self.nodes_file_sync()
+        if sync is None:
+            return
+        with suppress(OSError):
+            if with_timeout:
+                self.with_timeout(sync)
+            else:
+                sync()
+
+    async def sync_nodes_file_in_background(self) -> None:
+        """Like `sync_nodes_file`, but in a thread, however long it takes."""
+        if sync := self.nodes_file_sync():
+            with suppress(OSError):
+                await self.in_background(sync)
 
     # --- single operations, which tests override ---------------------------------------------------
 

@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Callable
-from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -51,11 +49,6 @@ class RdbSaver:
         self._changes_at_start = 0
         self._failed_at = 0
         """When the last save failed, in seconds of the steady clock."""
-        self.sync_first: Callable[[], Callable[[], None] | None] = lambda: None
-        """Returns the fsync of nodes.conf that must precede the snapshot's, if any.
-
-        The node sets this to `NodesFileSaves.sync_before_data`.
-        """
 
     @property
     def path(self) -> Path:
@@ -119,9 +112,7 @@ class RdbSaver:
         reply: Reply = CommandError(GIVEN_UP)
         try:
             await save.write(self.server.config)
-            if first := self.sync_first():
-                with suppress(OSError):
-                    await self.disk.in_background(first)
+            await self.disk.sync_nodes_file_in_background()
             # Each wait may have let `abort` end this save.
             if self._running is save:
                 save.rename(self.target)
@@ -208,9 +199,7 @@ class RdbSaver:
 
     def _write_now(self, encoder: SnapshotEncoder) -> bool:
         """Replace the file while blocking the node. Returns False on failure, which it records."""
-        if first := self.sync_first():
-            with suppress(OSError):
-                self.disk.with_timeout(first)
+        self.disk.sync_nodes_file()
         try:
             self.disk.replace(self.path, encoder.slices(SLICE_BYTES), temporary=self._temporary(os.getpid()))
         except OSError as error:
