@@ -41,7 +41,10 @@ class Flag(IntFlag):
     NO_ASYNC_LOADING = 1 << 17
     NO_MANDATORY_KEYS = 1 << 18
     WRITES_OTHER_KEYS = 1 << 19
-    """It may write keys that it does not name, so it waits while any key migrates away. COMMAND omits it."""
+    """The command may write keys that it does not name.
+
+    It therefore waits while any key migrates away. COMMAND omits this flag.
+    """
 
 
 class KeyUse(IntFlag):

@@ -53,7 +53,7 @@ class ScriptRun:
         """Give the session of the script's commands the database and the permissions of its caller."""
         caller = self.caller
         if not caller.in_exec:
-            # TIME is frozen anew for each script, unless that is part of a transaction.
+            # Each script gets its own frozen TIME, unless it is part of a transaction.
             caller.time_us = None
         session.db = caller.db
         session.resp = 2

@@ -166,7 +166,7 @@ Stage: TypeAlias = Apply | Filter | Reveal | Group | Arrange
 
 
 def instances(stages: Sequence[Stage], rng: Random) -> list[Stage]:
-    """Return the stages for one request. Requests share a plan, so those that keep a state are made anew."""
+    """Return the stages for one request. Requests share a plan, so each gets its own stateful stages."""
     own = list(stages)
     for position, stage in enumerate(stages):
         if type(stage) is Group:

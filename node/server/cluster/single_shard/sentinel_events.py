@@ -56,7 +56,7 @@ class SentinelEvents:
     def publish_changes(self) -> None:
         """Publish an event for each difference between the shard's state and that of the last call.
 
-        The first call only records the state. After a switch of the primary, its replicas are announced anew.
+        The first call only records the state. When the primary changes, its replicas are announced again.
         """
         shard = SentinelView(self._context, on_sentinel_port=self._on_sentinel_port)
         if (primary := shard.primary) is None:
