@@ -36,7 +36,7 @@ from shoal.cluster.health.copy_status import Takeover
 from shoal.cluster.layout import controller, join, rejoin
 from shoal.cluster.layout.context import LayoutContext
 from shoal.cluster.machine_context import MachineContext
-from shoal.cluster.membership import forgetting, links, removal
+from shoal.cluster.membership import feigning, forgetting, links, removal
 from shoal.cluster.replacement import newcomer
 from shoal.cluster.sentinel import requested_failover
 from shoal.cluster.slot_owners import epochs, handoffs, own_role, setslot
@@ -189,8 +189,7 @@ def _reset(context: MachineContext, *, hard: bool) -> None:
     view.forgotten_until_ms.clear()
     context.forgotten_sent_to.clear()
     me.migrate_to = False
-    view.feigns_failure = False
-    view.refuses_psync = False
+    feigning.reset(context)
     if hard:
         view.current_epoch = 0
         view.last_vote_epoch = 0

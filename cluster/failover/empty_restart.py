@@ -39,7 +39,7 @@ from shoal.cluster.bus.messages import Fail
 from shoal.cluster.effects import Level
 from shoal.cluster.failover.context import FailoverContext, FeignedFailure
 from shoal.cluster.health import cluster_state, reports
-from shoal.cluster.membership import links
+from shoal.cluster.membership import feigning, links
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.health import MessageKind
 from shoal.cluster.state.history import SERVES_EMPTY, Kind, Tag
@@ -94,11 +94,9 @@ def yield_to(context: FailoverContext, node_id: str, stamp: tuple[int, int]) -> 
 
 
 def _start_feigning(context: FailoverContext, reason: str) -> None:
-    """Close all links, and stop answering pings and PSYNC."""
-    links.close_all(context)
+    """Leave the cluster bus, and begin to wait for a replica to take over."""
+    feigning.start(context)
     context.startup.restart = Restart.UNCLEAN
-    context.view.feigns_failure = True
-    context.view.refuses_psync = True
     context.feigned_failure = FeignedFailure(since_ms=context.now_ms)
     text = f"This primary {reason}: staying silent so that a replica that has the data can take over."
     context.log(Level.WARNING, text)
@@ -233,7 +231,7 @@ def _could_serve(context: Context) -> bool:
 
 def _stop_feigning(context: Context) -> None:
     """Rejoin the cluster bus as a primary."""
-    links.stop_feigning_failure(context)
+    feigning.stop(context)
     context.log(Level.NOTICE, "No replica took over: serving again.")
     context.changed(announce=True)
     links.connect_missing(context)

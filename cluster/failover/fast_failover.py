@@ -98,7 +98,7 @@ def _has_exited(context: Context, node: Node) -> bool:
         and _may_skip_timeout(context, node)
         and node.inbound_link not in context.view.links
         and not (node is context.myself.primary and context.primary_link_up)
-        and not context.view.feigns_failure
+        and failure_detection.may_suspect(context, node)
     )
 
 

@@ -44,10 +44,11 @@ REPORT_AFTER_MS = 2000
 def reconcile(context: LayoutContext) -> None:
     """Run one round of observe, plan and apply."""
     view = context.view
-    if view.desired_state is None or discovery.is_alone(view) or view.feigns_failure:
+    if not view.may_manage_cluster or discovery.is_alone(view):
         context.controller.plan = LayoutPlan()
         context.controller.last_observed = None
         return
+    assert view.desired_state is not None, "a self-managing cluster has a desired state"
     rejoin.advance(context)
 
     known = _exchange_statuses(context, view.desired_state)

@@ -63,11 +63,17 @@ def _accepts_no_connections(context: Context, node: Node) -> bool:
     return bool(stalled) and in_sync < context.settings.durable_replicas
 
 
+def may_suspect(context: Context, node: Node) -> bool:
+    """Whether we watch `node` for failures: it is another member, and we do not feign failure ourselves.
+
+    While we do, we only send anonymous probes.
+    """
+    return not (node.handshake or node.is_myself or context.view.feigns_failure)
+
+
 def suspect_at_ms(context: Context, node: Node) -> int | None:
     """When `node` times out if it stays silent. None if no ping is pending or it has timed out already."""
-    if not node.ping_sent_ms or node.has_timed_out or node.handshake or node.is_myself:
-        return None
-    if context.view.feigns_failure:  # after an empty restart, we only send anonymous probes
+    if not node.ping_sent_ms or node.has_timed_out or not may_suspect(context, node):
         return None
     return timeout_at_ms(context, node)
 

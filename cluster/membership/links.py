@@ -151,19 +151,6 @@ def recycle_stalled(context: Context) -> None:
             close(context, node)
 
 
-def stop_feigning_failure(context: Context) -> None:
-    """Rejoin the cluster bus on new connections, after we have ignored pings since an empty restart.
-
-    On the old connections, the peers' pings would stay unanswered. Our own packets count as signs of life, so
-    a peer would neither reconnect nor ping again, and would never get the PONG that clears its PFAIL. Our
-    outbound links have carried only probes, so they restart too, as do all handshakes.
-    """
-    context.view.refuses_psync = False
-    if context.view.feigns_failure:
-        context.view.feigns_failure = False
-        close_all(context)
-
-
 def close_all(context: Context) -> None:
     """Close the links in both directions, and restart the handshakes."""
     for link_id in list(context.view.links):

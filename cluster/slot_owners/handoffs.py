@@ -207,7 +207,7 @@ def advance(context: SlotContext) -> None:
     if context.announced_slots != me.shard_primary.slot_bits:
         context.announced_slots = me.shard_primary.slot_bits
         pings.broadcast_pong(context)
-    if me.is_primary and not context.view.feigns_failure:
+    if context.view.acts_as_primary:
         for handoff in list(context.view.handoffs.values()):
             if handoff.stage in PAUSED_ON_SOURCE:
                 _advance_source(context, handoff)

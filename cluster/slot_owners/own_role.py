@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from shoal.cluster.effects import BecomePrimary, Level, ResetDataset
 from shoal.cluster.health import abandoned_copy, clean_stops
-from shoal.cluster.membership import gossip, links
+from shoal.cluster.membership import feigning, gossip, links
 from shoal.cluster.slot_owners import handoffs, open_slots
 from shoal.cluster.slot_owners.context import SlotContext
 from shoal.cluster.slot_sets import slots_of
@@ -47,7 +47,7 @@ def become_replica(context: SlotContext, primary: Node) -> None:
         context.has_shard_data = False  # we restarted empty
         view.awaits_copy = True
     view.make_replica(me, primary)
-    links.stop_feigning_failure(context)
+    feigning.stop(context)
     context.election = Election()
     gossip.adopt_shard_id(context)
     links.follow(context, primary)

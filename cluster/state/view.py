@@ -85,7 +85,10 @@ class ClusterView(Variables):
     size: int = 0
     """The number of primaries with slots."""
     feigns_failure: bool = False
-    """Whether this primary has restarted with no or old data, and ignores pings so that it is replaced."""
+    """Whether this primary has restarted with no or old data, and ignores pings so that it is replaced.
+
+    Only membership/feigning.py sets it.
+    """
     refuses_psync: bool = False
     """Whether a sync from us could wipe the last copy: while we feign failure, and for a while afterwards."""
     unix_offset_ms: int = 0
@@ -109,6 +112,16 @@ class ClusterView(Variables):
     def is_self_managing(self) -> bool:
         """Whether the cluster maintains its numbers of shards and replicas by itself (see layout/)."""
         return self.desired_state is not None
+
+    @property
+    def acts_as_primary(self) -> bool:
+        """Whether this node is a primary, and is not waiting for a replica to replace it."""
+        return self.myself.is_primary and not self.feigns_failure
+
+    @property
+    def may_manage_cluster(self) -> bool:
+        """Whether the cluster is self-managing, and this node can exchange the messages to take part."""
+        return self.is_self_managing and not self.feigns_failure
 
     # Voters
 

@@ -284,7 +284,7 @@ def follow_voters(context: VotersContext) -> None:
     the topology changes.
     """
     view = context.view
-    if not view.is_self_managing or view.feigns_failure:
+    if not view.may_manage_cluster:
         return
     change = context.acceptor_change
     ballot = view.fencing_table.ballot

@@ -176,10 +176,9 @@ def find_target(view: ClusterView, node_id: bytes) -> Node:
 def check_can_migrate(view: ClusterView, slots: int) -> None:
     """Raise CommandError unless this node is a working primary with data, and none of the slots is open.
 
-    An *open* slot is migrating or importing key by key. A *witness* only votes. A primary that
-    `feigns_failure` has restarted with no or old data, and waits to be replaced.
+    An *open* slot is migrating or importing key by key. A *witness* only votes.
     """
-    if not view.myself.is_primary or view.feigns_failure:
+    if not view.acts_as_primary:
         raise CommandError("ERR Slot migration can only be used on primary nodes.")
     if view.myself.is_witness:
         raise CommandError("ERR This node is a witness and holds no data")
