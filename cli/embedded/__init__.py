@@ -6,7 +6,7 @@
 - faults.py, rules.py: faults on single commands, and recordings.
 - directives.py, tls.py: a node's configuration, and its certificates.
 - exports.py: the addresses that `shoal run` and the pytest plugin put into environment variables.
-- clock.py, snapshots.py: the nodes' time, and the data that they start with.
+- clock.py, snapshots.py, snapshot_reader.py: the nodes' time, and the data that they start with.
 - health.py, administration.py, isolation.py: when a cluster is ok; forming and resharding it.
 - report.py, threads.py, errors.py: diagnostics, support for event loops, and `shoal.Error`.
 

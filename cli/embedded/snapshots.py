@@ -4,29 +4,20 @@ from __future__ import annotations
 
 import json
 import os
-import secrets
 import subprocess
 import sys
-import time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import ExitStack, closing
 from pathlib import Path
-from tempfile import TemporaryDirectory
 from typing import NamedTuple
 
 from shoal.cli.embedded.clock import Clock
-from shoal.cli.embedded.directives import Config, render
 from shoal.cli.embedded.errors import Error, public_errors
-from shoal.cli.embedded.process import NodeProcess
-from shoal.cli.local.state import LOG_FILE
-from shoal.cli.network.addresses import LOCAL_HOST, Address
+from shoal.cli.embedded.snapshot_reader import SnapshotReader, wait_for_returned_pops
+from shoal.cli.network.addresses import Address
 from shoal.cli.network.blocking import BlockingClient, Command, Frame
-from shoal.cli.supervisor.ports import reserve_port
-from shoal.cli.topology.info_fields import keys_by_database, parse_info
+from shoal.cli.topology.info_fields import keys_by_database
 from shoal.cluster.slots import key_slot
-
-_READER: Config = {"bind": LOCAL_HOST, "save": "", "databases": 256, "logfile": LOG_FILE}
-_POLL_SECONDS = 0.02
 
 
 class SnapshotContents(NamedTuple):
@@ -46,42 +37,26 @@ def read_snapshot(source: Path, directives: Mapping[str, str]) -> SnapshotConten
 
     with public_errors(), ExitStack() as cleanup:
         files = find_snapshots(source)
-        node_dir = Path(cleanup.enter_context(TemporaryDirectory(prefix="shoal-")), "node")
-        node_dir.mkdir()  # a node also has files beside its directory
-        address = Address(LOCAL_HOST, reserve_port(cleanup))
-        password = secrets.token_hex()
-        own = render({**_READER, "port": address.port, "requirepass": password})
-        own |= {name: directives[name] for name in ("load-commands", "databases") if name in directives}
-        reader = NodeProcess(node_dir, address, password, own)
-        NodeProcess.instances.discard(reader)  # its clients are not the application, so no rule applies
-        reader.clock = Clock(set_ms=0)  # the clock of the target decides what has expired
+        shared = {name: directives[name] for name in ("load-commands", "databases") if name in directives}
+        reader = SnapshotReader(cleanup, shared)
+        reader.process.clock = Clock(set_ms=0)  # the clock of the target decides what has expired
         if len(files) == 1:
-            (node_dir / "dump.rdb").symlink_to(files[0].path)
-        cleanup.callback(reader.kill)
+            reader.link_to(files[0].path)
         try:
-            reader.restart()
+            reader.process.restart()
         except Error as problem:
             raise Error(f"cannot load {source}: {str(problem).splitlines()[-1]}") from None
         if len(files) > 1:
-            _merge(source, address, password)
-        client = cleanup.enter_context(closing(reader.connect(None)))
+            _merge(source, reader.address, reader.password)
+        client = cleanup.enter_context(closing(reader.process.connect(None)))
         wait_for_returned_pops(client)
         restore = ("FUNCTION", "RESTORE", client.call("FUNCTION", "DUMP").data, "REPLACE")
         return SnapshotContents(
             [restore] if client.call("FUNCTION", "LIST").items else [],
             list(_definitions(client)),
-            {db: dict(_keys(client, db)) for db in keys_by_database(reader.info("INFO", "keyspace"))},
+            {db: dict(_keys(client, db)) for db in keys_by_database(reader.process.info("INFO", "keyspace"))},
             next(_split_rules(client), ""),
         )
-
-
-def wait_for_returned_pops(client: BlockingClient) -> None:
-    """Wait until the unacknowledged pops of a loaded snapshot are back in their lists.
-
-    The node serves clients while it pushes them back, so an earlier read would miss elements.
-    """
-    while parse_info(client.call("INFO", "stats").text)["remembered_pops"] != "0":
-        time.sleep(_POLL_SECONDS)
 
 
 def _merge(source: Path, target: Address, password: str) -> None:

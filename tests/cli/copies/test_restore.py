@@ -11,6 +11,7 @@ import pytest
 import trio
 
 from shoal.cli.embedded import Cluster, Server
+from shoal.cli.embedded.snapshot_reader import SnapshotReader
 from shoal.cli.transfer.arrivals import Arrivals
 from shoal.cli.transfer.key_restorer import KeyRestorer
 from shoal.cluster.slots import key_slot
@@ -92,8 +93,8 @@ def test_a_restore_fails_if_a_primary_has_restarted_since_it_got_keys(emptied, t
 
 
 def test_one_temporary_server_reads_all_snapshots(emptied, tmp_path, monkeypatch):
-    start = Mock(wraps=Server)
-    monkeypatch.setattr("shoal.cli.snapshot_server.Server", start)
+    start = Mock(wraps=SnapshotReader)
+    monkeypatch.setattr("shoal.cli.snapshot_server.SnapshotReader", start)
     assert shoal("restore", emptied.url, tmp_path).lines[-1] == "[OK] Restored 2 keys."
     assert (start.call_count, contents(emptied)) == (1, DATA)
 
