@@ -109,6 +109,7 @@ class FullSyncReceiver:
         self._last_copy.report_loss(self._snapshot)
         # Our own replicas have the old dataset, and must sync again.
         self._psync_server.disconnect_replicas()
+        self._schedule_save()
         context.keyspace.adopt(self._keyspace)
         self._keyspace.close()
         self._aof.synced_offset = 0  # it belongs to the old history, even if the AOF is off now
@@ -122,6 +123,21 @@ class FullSyncReceiver:
             context.log(Level.WARNING, text)
         self._on_full_sync(auxiliary)
         return index
+
+    def _schedule_save(self) -> None:
+        """Request a snapshot if that is what a restart would load. Call this before the datasets are swapped.
+
+        How it arises: the primary's snapshot is loaded in memory, whereas Redis first makes it the RDB file.
+        Why it matters: the next save point may be an hour away. A node that is promoted and crashes before it
+        would return with the dataset from before the sync, or with none.
+        A new node that gets an empty dataset has nothing to save.
+        """
+        config = self._context.config
+        if config.appendonly or not config.save:
+            return
+        had_data = self._rdb.keys_loaded or self._context.keyspace.changes
+        if had_data or len(self._keyspace) or self._keyspace.functions:
+            self._rdb.save_scheduled = True
 
     def close(self) -> None:
         """Discard what has been loaded."""

@@ -1,4 +1,4 @@
-"""How `repl-diskless-load` restricts a replica's clients during a full sync."""
+"""A replica in a full sync: how `repl-diskless-load` restricts its clients, and what its files get."""
 
 from __future__ import annotations
 
@@ -133,3 +133,41 @@ def test_an_aof_that_was_off_during_a_full_sync_reports_no_offset_of_the_old_dat
     stream = pair.primary.replication.stream
     assert stream.count_acknowledged(pair.client.write_offset) == 1
     assert stream.count_fsynced(pair.client.write_offset) == 0
+
+
+@pytest.mark.parametrize("mode", ["disabled", "on-empty-db", "swapdb", "flush-before-load"])
+def test_a_full_sync_is_saved_without_waiting_for_a_save_point(mode: str) -> None:
+    pair = unrelated_pair(mode)
+    assert not pair.replica.rdb.save_scheduled
+    finish(pair)
+    assert pair.replica.rdb.save_scheduled
+
+
+def is_saved_after_sync(pair: Pair) -> bool:
+    pair.replica.follow_primary("127.0.0.1", 6379)
+    finish(pair)
+    return pair.replica.rdb.save_scheduled
+
+
+def test_a_new_replica_saves_its_first_sync_unless_that_is_empty() -> None:
+    assert not is_saved_after_sync(Pair())
+    pair = Pair()
+    pair.write(b"SET", b"key", b"1")
+    assert is_saved_after_sync(pair)
+
+
+def test_an_empty_sync_is_saved_if_the_file_may_have_deleted_keys() -> None:
+    pair = Pair()
+    ask(pair, b"SET", b"old", b"1")
+    ask(pair, b"DEL", b"old")
+    assert is_saved_after_sync(pair)
+    restarted = Pair()
+    restarted.replica.rdb.keys_loaded = 1
+    assert is_saved_after_sync(restarted)
+
+
+@pytest.mark.parametrize("directives", [{"save": ()}, {"appendonly": True}], ids=["no-files", "aof"])
+def test_a_full_sync_is_not_saved_if_a_restart_needs_no_snapshot(directives: dict[str, object]) -> None:
+    pair = Pair(1, **directives)
+    pair.write(b"SET", b"key", b"1")
+    assert not is_saved_after_sync(pair)
