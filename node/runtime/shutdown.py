@@ -111,6 +111,7 @@ class ShutdownSequence:
         if self._stage in (_Stage.SNAPSHOT, _Stage.ELECTION):
             return
         self.log.notice("User requested shutdown...")
+        self._abort_blocking_sync()
         if server.loading:
             request = replace(request, save=False, now=True, failover=False)
         if self._request is None:
@@ -124,6 +125,15 @@ class ShutdownSequence:
             request = replace(request, save=True)  # only NOSAVE revokes an earlier SAVE
         self._request = request
         self._advance(request)
+
+    def _abort_blocking_sync(self) -> None:
+        """Abort a full sync that has put the node into LOADING, as `repl-diskless-load swapdb` does.
+
+        No final snapshot is saved during loading. But the old dataset is whole, and may have unsaved writes.
+        """
+        link = self.server.replication.primary_link
+        if link is not None and link.incoming is not None and link.incoming.blocks_clients:
+            link.drop("Aborting the full sync because of the shutdown")
 
     async def handle_signals(self, request_tick: Callable[[], None]) -> None:
         """Shut down on SIGTERM and SIGINT, as `shutdown-on-sigterm` and `shutdown-on-sigint` specify."""
@@ -271,6 +281,7 @@ class ShutdownSequence:
 
     def _await_aof(self, request: Shutdown) -> None:
         """Wait for the first rewrite of the AOF, unless forced. Then save the final snapshot, or skip it."""
+        self._abort_blocking_sync()  # one may have begun before the pause
         if self.server.obligations.owes_aof and not request.force:
             self.snapshots.abort()  # the rewrite would wait for it
         elif self._should_save(request):

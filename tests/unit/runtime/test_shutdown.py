@@ -8,10 +8,14 @@ from unittest.mock import Mock
 import pytest
 import trio
 
+from shoal.node.replication.psync_client import LinkState
 from shoal.node.runtime.shutdown import ShutdownSequence
 from shoal.node.server.obligations import Obligations
+from shoal.node.server.state.effects import SendToPrimary
 from tests.unit.runtime.disk.aof_node import AofNode
 from tests.unit.runtime.disk.faulty_disk import FaultyDisk
+
+SNAPSHOT_START = b"+FULLRESYNC %b 1\r\n$100\r\nREDIS0011" % (b"f" * 40)
 
 
 @pytest.fixture
@@ -101,3 +105,38 @@ async def test_cancelling_an_earlier_save_does_not_fail_a_shutdown(tmp_path: Pat
         send_from_another_client(node, b"SHUTDOWN SAVE")
         assert node.run("BGSAVE", "CANCEL") == "Background saving cancelled"
     assert node.server.rdb.has_final_snapshot
+
+
+def receive_part_of_a_full_sync(node: AofNode) -> None:
+    """Answer the replica's handshake, and send it the start of a snapshot of another history."""
+    link = node.server.replication.primary_link
+    assert link is not None
+    link.opened()
+    while link.state is LinkState.HANDSHAKE:
+        sent = b"".join(effect.data for effect in node.server.effects if isinstance(effect, SendToPrimary))
+        link.received(SNAPSHOT_START if b"PSYNC" in sent else b"+OK\r\n")
+    assert node.server.loading
+
+
+@pytest.mark.parametrize("sync_begins", ["before", "during"])
+async def test_a_full_sync_with_swapdb_does_not_prevent_the_final_snapshot(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, sync_begins: str
+) -> None:
+    node = AofNode(tmp_path, FaultyDisk(), appendonly=False, save=((3600, 1),), repl_diskless_load="swapdb")
+    node.node.reactor = Mock(finish_turn=node.node.perform_effects)
+    node.node.primary_connection = Mock()
+    node.run("SET", "unsaved", "1")
+    node.run("REPLICAOF", "127.0.0.1", "1")
+    async with trio.open_nursery() as nursery:
+        node.node.nursery = nursery
+        monkeypatch.setattr(Obligations, "owes_proxy_replies", True)
+        if sync_begins == "before":
+            receive_part_of_a_full_sync(node)
+        node.run("SHUTDOWN")
+        if sync_begins == "during":
+            receive_part_of_a_full_sync(node)
+        monkeypatch.setattr(Obligations, "owes_proxy_replies", False)
+        node.node.shutdown.tick()
+    assert node.node.reactor.stop.called
+    assert node.server.rdb.has_final_snapshot
+    assert b"unsaved" in (tmp_path / "dump.rdb").read_bytes()
