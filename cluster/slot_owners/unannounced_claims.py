@@ -67,11 +67,17 @@ def receive(context: SlotContext, payload: bytes) -> None:
 
 
 def _is_released(view: ClusterView, slot: int) -> bool:
-    """Whether we are importing the slot, and its source no longer claims it."""
+    """Whether we are importing the slot, and its source's shard no longer claims it.
+
+    The mark and the owner can name different nodes of that shard, because marks also arrive in the
+    replication stream. Only if the mark names the later primary does that show that it left the slot out.
+    """
     source = view.importing.get(slot)
     if source is None:
         return False
     owner = view.slot_owner[slot]
-    if owner is source:
-        return bool(view.unclaimed_bits >> slot & 1)
-    return owner is None or owner.is_in_shard_of(source)  # the source's successor has not taken the slot
+    if owner is None:
+        return True
+    is_dropped = bool(view.unclaimed_bits >> slot & 1)
+    is_left_out = source.is_primary and source.config_epoch > owner.config_epoch
+    return owner.is_in_shard_of(source) and (is_dropped or is_left_out)

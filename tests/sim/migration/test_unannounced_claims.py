@@ -113,3 +113,27 @@ def test_the_new_epoch_does_not_count_for_a_slot_that_the_target_has_given_away(
     finish_unannounced(cluster, source, target)
     cluster.run_until(lambda: replica.view.myself.is_primary, "the replica takes over")
     assert replica.view.slot_owner[slot].id == owner.id
+
+
+def test_a_slot_that_the_successor_of_the_source_claims_does_not_count_as_released():
+    """The target has missed that failover, so its mark names the former source."""
+    directives = {"cluster_node_timeout": 3000, "cluster_require_full_coverage": False}
+    cluster = Cluster(0, (1, 1, *[0] * 5), appendonly=True, **directives)
+    target, replica, source, successor, *voters, absentee = cluster.nodes
+    shut_down(cluster, absentee)
+    move_empty_slot_by_key(cluster, 0, target, source)
+    assert cluster.ask_all(source, [("SET", KEY, "value"), ("WAIT", 1, 0)]) == ["OK", 1]
+    cluster.network.cut([target.host], [node.host for node in (successor, *voters)], BUS_PORT)
+    source.kill()
+    cluster.run_until(lambda: successor.view.myself.is_primary, "the source is replaced")
+    cluster.run(100)
+    cluster.ask(target, "CLUSTER", "SETSLOT", 0, "IMPORTING", source.id)
+    target.kill()
+    cluster.network.heal()
+    cluster.run_until(lambda: replica.view.myself.is_primary, "the target is replaced")
+    cluster.network.cut([absentee.host], [successor.host])
+    absentee.start()
+    cluster.run(8000)
+    cluster.network.heal()
+    cluster.run(3000)
+    assert cluster.ask_all(successor, [("GET", KEY)]) == ["value"]
