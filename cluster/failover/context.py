@@ -60,6 +60,8 @@ class ReplicaState:
     has_unconfirmed_primary: bool
     may_have_diverged: bool
     resumed_offset: int
+    migrating: dict[int, Node]
+    importing: dict[int, Node]
 
 
 @dataclass(frozen=True, slots=True)

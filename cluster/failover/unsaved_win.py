@@ -32,6 +32,8 @@ def prepare(context: FailoverContext) -> None:
         has_unconfirmed_primary=view.has_unconfirmed_primary,
         may_have_diverged=view.may_have_diverged,
         resumed_offset=view.resumed_offset,
+        migrating=dict(view.migrating),
+        importing=dict(view.importing),
     )
 
 
@@ -52,6 +54,7 @@ def undo(context: FailoverContext) -> None:
     for voters in context.election.votes.values():
         voters.clear()
     _restore_copy_status(context, before)
+    _restore_marks(context, before)
     context.log(Level.WARNING, "Staying a replica, because the won election cannot be saved.")
     context.record_own(Kind.NO_ELECTION, "cannot take over: its win could not be saved")
     context.changed()
@@ -68,3 +71,18 @@ def _restore_copy_status(context: FailoverContext, before: ReplicaState) -> None
     view.has_unconfirmed_primary = before.has_unconfirmed_primary
     view.may_have_diverged = before.may_have_diverged
     view.resumed_offset = before.resumed_offset
+
+
+def _restore_marks(context: FailoverContext, before: ReplicaState) -> None:
+    """Restore the marks of open slots that the win has dropped.
+
+    The replication stream can be ahead of the cluster bus, so marks that contradict our slots may be right.
+    Our primary does not send them again. Without them, our next win would hide the keys that have moved.
+    """
+    view = context.view
+    for slot, target in before.migrating.items():
+        if slot not in view.migrating:
+            view.mark_migrating(slot, view.nodes.get(target.id))
+    for slot, source in before.importing.items():
+        if slot not in view.importing:
+            view.mark_importing(slot, view.nodes.get(source.id))
