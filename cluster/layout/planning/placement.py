@@ -80,7 +80,10 @@ def _add_replica(inventory: Inventory, group: Group) -> Step | Obstacle:
 
 
 def _is_primary_at_fault(inventory: Inventory, group: Group) -> bool:
-    """Whether a replacement has stalled too, with no fault of its own. The group would use up all spares."""
+    """Whether more replicas have stalled, with no fault of their own, than the layout has per shard.
+
+    So a replacement has stalled too, and the group would use up all spares.
+    """
     unexplained = [node for node in group.others if node.is_stalled and node.is_eligible]
     return len(unexplained) > inventory.layout.replicas
 

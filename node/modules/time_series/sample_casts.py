@@ -17,6 +17,7 @@ def double_of(bits: int) -> float:
 
 
 def leading_zeros(word: int) -> int:
+    """Count the zero bits above the highest one of a nonzero 64-bit word. A chunk does not store them."""
     return 64 - word.bit_length()
 
 

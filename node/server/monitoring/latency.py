@@ -1,7 +1,8 @@
 """Latency spikes by event, and latency histograms by command.
 
 Bucket n of a histogram counts the calls that took at least 2**(n-1) and less than 2**n microseconds. That
-costs one addition per command and is precise enough to show a change.
+costs one addition per command and is precise enough to show a change. For the same reason, a microsecond
+counts as 1,024 nanoseconds here.
 """
 
 from __future__ import annotations

@@ -63,6 +63,7 @@ class ScriptApi:
 
     @property
     def debugger(self) -> ScriptDebugger | None:
+        """The debugger of a script that runs under SCRIPT DEBUG. The interpreter stops at its breakpoints."""
         return self._calls.debugger
 
     @property

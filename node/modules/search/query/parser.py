@@ -401,6 +401,7 @@ class _Parser(Scanner):
     def _skip_exclusion(self) -> bool:
         """Move past the `(` that makes a bound exclusive, and return whether there is one."""
         excludes = self.skip(b"(")
+        # As in Redis, dialect 1 accepts a repeated one, as in `[((1 2]`.
         while excludes and self.dialect == 1 and self.skip(b"("):
             pass
         return excludes
