@@ -8,7 +8,7 @@ is one iteration of the event loop, and its *effects* are the I/O that it reques
 3. Perform the other effects, such as acknowledgments to the primary and cluster messages.
 4. Send output to replicas, then to clients.
 
-So a crash between two steps loses no acknowledged write.
+So a crash between two steps loses no acknowledged write, unless an append has failed or is postponed.
 """
 
 from __future__ import annotations
