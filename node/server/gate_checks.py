@@ -192,14 +192,15 @@ class GateChecks:
     ) -> bool:
         """Block a command or a login while this node catches up with the cluster's users and functions.
 
-        The wait ends at `shared_state_due_ms` at the latest. Before the node has joined its cluster, the
-        reply is LOADING. HELLO without a password passes, and so does a login with the nodes' own
-        password: if all nodes start at once, they need it to catch up.
+        The wait ends at `shared_state_due_ms` at the latest. After that, a later gate refuses commands on
+        keys, and a login is checked against the users that this node has. Before the node has joined its
+        cluster, the reply is LOADING. HELLO without a password passes, and so does a login with the nodes'
+        own password: if all nodes start at once, they need it to catch up.
         """
         if entry.spec.name in LOGINS:
-            passwords = own_credentials(self._context.config)[-1:]
-            has_password = any(argument.upper() == b"AUTH" for argument in argv)
-            if not has_password or any(compare_digest(own, each) for own in passwords for each in argv[1:]):
+            password = _password_of(argv)
+            own = own_credentials(self._context.config)
+            if password is None or (own and compare_digest(own[-1], password)):
                 return False
         if self._context.cluster is None:
             raise CommandError(LOADING)
@@ -375,6 +376,18 @@ class GateChecks:
 
 def _is_queued(session: Session, entry: CommandEntry) -> bool:
     return session.transaction is not None and entry.spec.name not in RUN_INSIDE_MULTI
+
+
+def _password_of(argv: Arguments) -> bytes | None:
+    """Return the password in an AUTH or HELLO, or None if it has none.
+
+    A malformed command yields one word too, so that it cannot try several passwords at once.
+    """
+    words = [argument.upper() for argument in argv]
+    if b"AUTH" not in words:
+        return None
+    after_auth = argv[words.index(b"AUTH") :]
+    return after_auth[:3][-1]
 
 
 def _names_only_shard_channels(session: Session, entry: CommandEntry, argv: Arguments) -> bool:

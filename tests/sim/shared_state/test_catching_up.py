@@ -48,6 +48,25 @@ def test_a_node_that_has_missed_a_deletion_holds_the_login_until_it_knows():
     assert str(client.replies[0]).startswith("WRONGPASS")
 
 
+def test_only_the_own_password_in_its_place_lets_a_login_pass_the_hold():
+    cluster = Sharing(requirepass="pw", masterauth="pw")
+    node = cluster.nodes[0]
+    node.kill()
+    cluster.isolate(node, port=PORT)
+    node.start()
+    passing = [
+        ("AUTH", "pw"),
+        ("AUTH", "default", "pw"),
+        ("HELLO", 2, "AUTH", "default", "pw", "SETNAME", "a"),
+    ]
+    held = [("AUTH", "pw", "a"), ("AUTH", "a", "b", "pw"), ("HELLO", 2, "AUTH", "a", "b", "SETNAME", "pw")]
+    clients = {login: cluster.connect(node) for login in passing + held}
+    for login, client in clients.items():
+        client.send(login)
+    cluster.run(500)
+    assert [login for login, client in clients.items() if client.replies] == passing
+
+
 @pytest.mark.parametrize("revoke", [("DELUSER", "app"), ("SETUSER", "app", "resetpass", ">new")])
 def test_a_node_that_cannot_catch_up_serves_no_key_and_then_drops_outdated_logins(revoke):
     cluster = Sharing(cluster_require_full_coverage=False)
