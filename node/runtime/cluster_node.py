@@ -62,6 +62,7 @@ class ClusterNodeRuntime(NodeRuntime):
         self._configure_bus()
         config.on_change(["cluster-link-sendbuf-limit", "bind-source-addr"], self._configure_bus)
         config.on_change(["tls-cluster", "cluster-secret"], self.bus.drop_links)
+        # The compiled loop must not acknowledge the primary's stream while a save of nodes.conf is due.
         self.primary_connection.awaits_save = self._awaits_save
         self.upstream_connector = UpstreamConnector(self.reactor, certificates)
         self._start_shared_state()

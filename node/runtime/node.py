@@ -384,7 +384,9 @@ class NodeRuntime:
     def _run_cron(self) -> Iterator[float]:
         """Run periodic work ten times a second: a turn for the jobs that poll, save points and so on.
 
-        An idle node does that once a second, or with each tick of its cluster.
+        An idle node does that once a second, or with each tick of its cluster. A DEBUG switch can pause it.
+        It also trims the heap after most clients have left, and tracks the files of the datasets that were
+        kept aside before a full sync.
         """
         after_clients = Trimmer()
         self.kept_copies.find()

@@ -30,7 +30,7 @@ def unsupported(feature: bytes) -> CommandError:
 
 
 def to_count(word: bytes) -> int | None:
-    """Return the integer, or None unless the word is one and is not negative."""
+    """Return the integer, or None if the word is none, is negative or has too many digits."""
     return int(word) if word.isdigit() and len(word) <= _MAX_DIGITS else None
 
 

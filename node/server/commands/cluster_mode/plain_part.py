@@ -51,7 +51,10 @@ def plain_part(session: ServerSession, *argv: bytes) -> Reply:
 
 
 def _unblock(session: ServerSession, *arguments: bytes) -> Reply:
-    """CLIENT UNBLOCK for a cluster-wide ID. A plain client may be waiting for a command on another node."""
+    """CLIENT UNBLOCK for a cluster-wide ID. A plain client may be waiting for a command on another node.
+
+    Returns 0 or 1, or else the upstreams on which that client waits. The proxy that asked unblocks those.
+    """
     number, how = parse_unblocking(*arguments)
     target = visible_clients(session).get(number)
     if target is None:
