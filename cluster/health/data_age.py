@@ -207,12 +207,14 @@ def check_caught_up(context: Context) -> None:
 def record_files(context: Context, *, are_current: bool, is_snapshot: bool) -> None:
     """Record whether the data files are current, and whether a restart would load a snapshot or an AOF.
 
-    A current AOF says nothing about the snapshot, which a restart loads if it undoes a CONFIG SET.
+    A current AOF says nothing about the snapshot, which a restart loads if it undoes a CONFIG SET. Only the
+    first report tells which file was loaded. A later CONFIG SET leaves the dataset as it is.
     """
     view = context.view
     if view.recent_offset is not None and is_snapshot != view.recent_is_snapshot:
-        context.myself.is_outdated |= context.primary_last_seen_ms is None
+        context.myself.is_outdated |= not context.startup.has_reported_files
         context.persist(fsync=True)
+    context.startup.has_reported_files = True
     context.has_current_files = are_current
     view.recent_is_snapshot = is_snapshot
     save(context)

@@ -40,6 +40,8 @@ class Startup:
 
     restart: Restart | None = None
     """How this primary has started, until it first serves."""
+    has_reported_files: bool = False
+    """Whether the server has said which kind of data files it uses."""
     has_synced: bool = False
     """Whether this node has been in sync with any primary."""
     stream_seen_ms: int | None = None

@@ -101,6 +101,7 @@ class AofLoader:
             server.end_loading()
         keyspace.changes = 0
         server.rdb.changes_saved = 0
+        server.rdb.is_older_than_load = True
         server.rdb.keys_loaded = len(keyspace)
 
     def _is_last_written(self, file: ManifestEntry) -> bool:

@@ -239,6 +239,7 @@ class RdbSaver:
         self.server.gates.last_save_ok = True
         state.last_save_seconds = now - started
         state.changes_saved = changes
+        state.is_older_than_load = False
         state.last_save_copied = copied
         state.saves += 1
         self._limit.succeeded()

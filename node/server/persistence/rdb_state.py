@@ -62,6 +62,8 @@ class RdbState:
     """Whether a BGSAVE is waiting, for example for an AOF rewrite."""
     changes_saved: int = 0
     """`Keyspace.changes` at the start of the last successful save."""
+    is_older_than_load: bool = False
+    """Whether the dataset was loaded from the AOF after the last save. That load counts as no change."""
     has_final_snapshot: bool = False
     """Whether the snapshot of a shutdown is saved."""
 

@@ -125,6 +125,37 @@ def test_a_replica_whose_restart_undoes_a_change_of_appendonly_does_not_take_ove
     assert stays_down(cluster)
 
 
+@pytest.mark.parametrize("directives", [SNAPSHOTS, EVERYSEC], ids=["snapshot", "aof"])
+def test_a_change_of_appendonly_after_its_restart_does_not_keep_a_replica_from_taking_over(directives):
+    cluster, primary, replica = start_with_one_candidate(**directives)
+    cluster.ask(primary, "SET", KEY, "new")
+    cluster.run(2000)
+    never_fail_over(cluster, replica)
+    shut_down(cluster, primary)
+    cluster.run(100)
+    shut_down(cluster, replica)
+    replica._directives["cluster_replica_no_failover"] = False
+    replica.start()
+    cluster.ask(replica, "CONFIG", "SET", "appendonly", "no" if directives is EVERYSEC else "yes")
+    assert first_read(cluster) == "new"
+
+
+def test_an_old_snapshot_is_not_current_because_nothing_has_changed_since_the_aof_was_loaded():
+    cluster, primary, replica = start_with_one_candidate(**EVERYSEC)
+    cluster.ask(replica, "SAVE")
+    cluster.ask(primary, "SET", KEY, "new")
+    cluster.run(2000)
+    lose_power(primary, replica)
+    replica.start()
+    cluster.ask(replica, "CONFIG", "SET", "appendonly", "no")
+    cluster.run(200)
+    assert replica.view.myself.is_replica
+    replica.kill()
+    replica._directives["appendonly"] = False
+    replica.start()
+    assert stays_down(cluster)
+
+
 def test_time_after_the_death_of_the_primary_is_no_age():
     cluster, primary, fresh, stale = start(SINGLE, **EVERYSEC)
     shut_down(cluster, stale)
