@@ -394,6 +394,7 @@ async def _may_be_durable(node: Client) -> bool:
 
 def _expect_done(reply: Reply, doing: str) -> None:
     """Check a SETSLOT reply. If either node became a replica, the move can resume with its successor."""
-    if KnownError.NOT_A_PRIMARY.matches(reply) or KnownError.PEER_IS_NOT_A_PRIMARY.matches(reply):
+    role_errors = (KnownError.NOT_A_PRIMARY, KnownError.PEER_IS_NOT_A_PRIMARY)
+    if isinstance(reply, ReplyError) and any(error.matches(reply) for error in role_errors):
         raise UnavailableError(f"{reply} ({doing})")
     expect_ok(reply, doing)
