@@ -51,6 +51,10 @@ def test_a_shared_change_counts_although_its_node_leaves_before_the_reply() -> N
     assert Settings(seconds=10, features=("all",)).run(1730311).problem == ""
 
 
+def test_an_edit_that_arrives_after_a_soft_reset_stays_local() -> None:
+    assert Settings(seconds=10).run(1780012).problem == ""
+
+
 @pytest.mark.parametrize("bug", bugs_of(""))
 def test_a_planted_bug_is_found(bug: str) -> None:
     """`python -m tests.sim --find-bugs` does the same with ordinary runs, which takes longer."""

@@ -86,6 +86,9 @@ class Name:
             return user and value_in(user.root.key_rules[0].decode())
         return value_in(libraries_of(node).get(self.text, ""))
 
+    def is_applied(self, change: Change, node: Node) -> bool:
+        return self.value_on(node) == change.value
+
     def check(self, value: int | None, where: str) -> None:
         if value not in (allowed := self.allowed_values()):
             cause = "revived" if allowed == {None} else "undone"
@@ -108,6 +111,13 @@ class EditedUser(Name):
 
     def command(self, value: int | None) -> Command:
         return "ACL", "SETUSER", self.text, f"~{value}"
+
+    def rules_on(self, node: Node) -> Iterable[bytes]:
+        user = node.server.acl.users.get(self.text.encode())
+        return user.root.key_rules if user else ()
+
+    def is_applied(self, change: Change, node: Node) -> bool:
+        return any(value_in(rule.decode()) == change.value for rule in self.rules_on(node))
 
     def check_rules(self, rules: Iterable[bytes], where: str) -> None:
         values = {value_in(rule.decode()) for rule in rules}
@@ -179,10 +189,10 @@ class SharedNames(Checker):
 
     def turned(self, node: Node) -> None:
         for receiver, name, change in self._unanswered:
-            if receiver is node and node.is_alive and name is not self._edited and not change.has_begun:
+            if receiver is node and node.is_alive and not change.has_begun:
                 if len(node.view.nodes) > 1 or node.view.size:
                     change.has_begun = is_waiting_in(node, name.command(change.value))
-                elif name.value_on(node) != change.value:
+                elif not name.is_applied(change, node):
                     change.has_missed_reset = True
         if node in self._started_ms and node.is_alive and node.server.shared_state.has_caught_up:
             started_ms = self._started_ms.pop(node)
@@ -214,5 +224,4 @@ class SharedNames(Checker):
             for node in self.world.operator.members:
                 name.check(name.value_on(node), f"on {node}")
         for node in self.world.operator.members:
-            user = node.server.acl.users.get(self._edited.text.encode())
-            self._edited.check_rules(user.root.key_rules if user else (), f"on {node}")
+            self._edited.check_rules(self._edited.rules_on(node), f"on {node}")
