@@ -52,7 +52,7 @@ class _Session:
                 reply = hiredis.ReplyError("refused") if client.socket.is_refused else NO_REPLY
             words = str(reply).split() if isinstance(reply, hiredis.ReplyError) else [""]
             # As in Redis, a redirect has no address if another node has taken that of the owner.
-            if words[0] not in ("MOVED", "ASK") or not hops or words[2] == ":0":
+            if words[0] not in ("MOVED", "ASK") or not hops or words[2].startswith(":"):
                 self._finish(node, commands[-1], reply, record)
                 return
             other = next(each for each in self._cluster.nodes if words[2].startswith(f"{each.host}:"))
