@@ -93,7 +93,7 @@ def test_every_page_is_linked_from_an_index() -> None:
 
 
 def test_every_promise_names_a_test() -> None:
-    assert untested_promises((ROOT / "docs/internals/promises.md").read_text()) == []
+    assert untested_promises((ROOT / "tests/promises.md").read_text()) == []
 
 
 @pytest.mark.parametrize(
