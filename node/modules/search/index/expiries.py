@@ -42,6 +42,7 @@ class Expiries:
             times = {field.name: at[field.path] for field in fields if field.path in at}
             # Every field of the hash has a TTL, so the whole document can expire.
             if len(at) == len(value):
+                # A lower bound is enough: the last indexed field's time, or else the first of any field.
                 times[WHOLE] = max(times.values(), default=value.expiries.next_ms())
         for name in {*times, *self.counts}:
             if name not in self._times:

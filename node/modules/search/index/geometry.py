@@ -178,6 +178,7 @@ def _polygon(rings: list[Ring], box: tuple[float, ...]) -> Any:
     except (ValueError, RuntimeError):
         rings = _with_shared_corners(rings)
         polygon = spherely.create_polygon(rings[0], rings[1:])
+    # The box is this wide only if the shape may exceed a hemisphere, as one with both poles does.
     if box[3] - box[0] > 2 * _HEMISPHERE and _has_both_poles(spherely.create_polygon(rings[0])):
         holes = [_counterclockwise(hole)[::-1] for hole in rings[1:]]
         return spherely.create_polygon(_counterclockwise(rings[0]), holes, oriented=True)

@@ -169,6 +169,7 @@ class SearchIndex(KeyIndex):
             elif field.kind == TAG and is_searched:
                 self.tags[name] = TagIndex(field)
             elif field.kind == NUMERIC and (is_searched or b"SORTABLE" in field.flags):
+                # SORTBY reads these numbers too, so a SORTABLE field needs them even with NOINDEX.
                 self.numbers[name] = NumericIndex(field)
             elif field.kind == GEO and is_searched:
                 self.places[name] = PlaceIndex(field)
@@ -188,6 +189,7 @@ class SearchIndex(KeyIndex):
         self._parts += self.shapes.values()
         if self.scores:
             self._parts.append(self.scores)
+        # After FT.ALTER, the new parts need room for the present ids.
         if self.keys:
             self._grow(len(self.keys))
 

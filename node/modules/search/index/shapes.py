@@ -48,6 +48,7 @@ class Strip:
         self._runs: list[tuple[SortedPairs, Span]] = []
         self.count = 0
         for width, pairs in layers.items():
+            # The pairs are left sides, and a box of this layer reaches less than `width` beyond its own.
             span = pairs.span(left - width, right)
             self._runs.append((pairs, span))
             self.count += pairs.count(span)

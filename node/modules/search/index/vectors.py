@@ -158,12 +158,14 @@ class VectorIndex:
             row = matrix.replace(id_, content[0])
             self._fingerprints[id_] = fingerprint
             if graph is not None:
+                # The old vector's node stays in the graph, marked as dead, and the row gets a new one.
                 graph.forget(row)
                 graph.link(row, self.options.ef_construction)
             return True
         for number in range(self._counts.item(id_)):
             row = matrix.remove(id_ | number << ID_BITS)
             if graph is not None:
+                # The matrix has moved its last row into the gap, and the graph does the same.
                 graph.remove(row)
         for number, vector in enumerate(content or ()):
             matrix.add(id_ | number << ID_BITS, vector)
