@@ -179,9 +179,11 @@ def _field(words: Words, is_json: bool) -> Field:
         else:
             break
     if b"SORTABLE" in flags and (kind == NUMERIC or b"CASESENSITIVE" in flags):
+        # A number or a case-sensitive tag is sorted without case folding, which is what UNF means.
         flags.add(b"UNF")
     if kind == GEOSHAPE:  # a snapshot always names one, and must give the same definition
         flags = flags - {b"SPHERICAL"} if b"FLAT" in flags else flags | {b"SPHERICAL"}
+    # In a snapshot, a zero byte stands for no separator.
     return Field(name, path, kind, frozenset(flags), weight, separator.strip(b"\0"), vector)
 
 

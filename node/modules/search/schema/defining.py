@@ -42,6 +42,8 @@ def ft_create(call: Call, *arguments: bytes) -> Reply:
     check_may_delete(call, definition)
     create_index(call, definition)
     if definition != typed or has_newer_words(arguments) or call.has_own_data:
+        # The typed form will not do: a replay does not respell paths, an earlier release may refuse
+        # newer words, and a database's own definitions need their prefix.
         call.propagate_data(b"FT.CREATE", *definition.arguments())
     return OK
 
@@ -99,6 +101,7 @@ def check_may_delete(call: Call, definition: Definition) -> None:
 def _check_room(call: Call) -> None:
     """Raise an error unless the database may have another index."""
     if call.has_own_data:
+        # This fails if a replica's release is too old to keep a database's own definitions.
         call.check_replicas_keep_own_data()
     if len(call.module_data(Catalog).entries) >= MAX_INDEXES and not call.is_replaying:
         raise CommandError(f"Maximum number of indexes ({MAX_INDEXES}) reached")
@@ -106,6 +109,7 @@ def _check_room(call: Call) -> None:
 
 def create_index(call: Call, definition: Definition) -> None:
     """Add a definition to the catalog, in place of any with its name."""
+    # `module_data_changed` then creates the index in the databases, and starts any scan of the keys.
     call.module_data(Catalog).add(definition)
     call.module_data_changed()
     if call.has_own_data:
@@ -138,6 +142,7 @@ def ft_alter(call: Call, name: bytes, *arguments: bytes) -> Reply:
 def extend_index(call: Call, entry: Entry, definition: Definition, reads_keys: bool = True) -> None:
     """Give an index further fields. Queries on the others stay complete while the keys are read again."""
     entry.definition = definition
+    # An index that refuses queries must go on doing so. Ask before `refill_index` restarts the scan.
     is_first_build = not (call.is_replaying or lacks_known_documents(call, entry))
     for db in call.databases_with(entry):
         db.index_of(entry).extend(definition)
@@ -152,8 +157,10 @@ def ft_dropindex(call: Call, name: bytes, *options: bytes) -> Reply:
     entry = named_entry(call, name)
     modes = modes_of(call, entry, options)
     if modes == [b"DD"]:
+        # An index that is still catching up would leave some documents undeleted.
         check_built(call, entry)
     in_steps = modes == [b"DD"] and dropping.needs_steps(call, entry)
+    # List the keys while the index exists. Delete them after the drop, so that it need not follow that.
     keys = list(call.db.index_of(entry).ids) if modes == [b"DD"] and not in_steps else []
     if in_steps:
         dropping.begin(call, entry, call.now_ms)

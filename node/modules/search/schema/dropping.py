@@ -69,6 +69,7 @@ def begin(call: Call, entry: Entry, began_ms: int, *, of_all: bool = False) -> N
     drop = Drop(index, None if of_all or call.is_replaying else call.key_filter(writes=True), began_ms)
     call.module_data(Catalog).drops.append(drop)
     call.module_data_changed()
+    # `module_data_changed` has just created the drop's empty lists.
     call.db.index_of(drop).keys = index.ids.copy()
     # With a list, even an empty one, the command is not propagated as it was typed.
     call.propagated = call.propagated or []
@@ -138,6 +139,8 @@ def _take_step(call: Call, execute: Execute) -> bool:
             drop.active_ms = call.now_ms
     if not call.is_primary:
         return False
+    # A timer writes only through a command, which works in the selected database. With no keys left,
+    # that command ends the drops.
     if unfinished := _unfinished(call):
         call.db = unfinished[0][1]
     with suppress(CommandError):

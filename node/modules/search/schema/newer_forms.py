@@ -89,6 +89,7 @@ def _next_start(items: Sequence[Item], position: int) -> int:
     """
     for start in range(position, len(items) - 3):
         match items[start : start + 4]:
+            # A 0 or 1 there is no set of flags: it says whether an optional string follows.
             case [bytes(name), int(flags), int(), bytes()] if name.endswith(b"\0") and flags > 1:
                 return start
     return len(items)

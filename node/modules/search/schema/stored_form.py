@@ -252,6 +252,8 @@ def _load_vector(items: Source) -> Loading[VectorOptions]:
     metric = yield from _load_choice(items, METRICS)
     if algorithm not in (_FLAT, _HNSW, _SVS):
         raise ValueError("a vector field has an unknown option")
+    # The numbers that are skipped next say whether a path has several vectors, and in older versions
+    # give the initial capacity and FLAT's block size.
     has_capacity = items.version < _SVS_VERSION
     if algorithm == _FLAT:
         yield from _load_numbers(items, 3 if has_capacity else 1)

@@ -58,6 +58,7 @@ def _ask_shards(call: Call, execute: Execute, unused: list[list[bytes]]) -> None
         everywhere = set(map(tuple, unused)).intersection(*(map(tuple, answer) for answer in answers))
         if not (everywhere and answers and answers.is_complete):
             return None
+        # One command expires only a few indexes, so the next tick may ask again.
         versions.next_expiry_ms = 0
         command = _command_for(sorted(map(list, everywhere)))
         return ask_primaries(call, command, partial(_try, execute, command), lambda _: None)
@@ -85,6 +86,7 @@ def _stamp(call: Call, name: bytes) -> int:
 def _is_due(call: Call, entry: Entry) -> bool:
     """Return whether a temporary index has been neither used nor written for its idle time.
 
+    Only a write that adds a document or changes its indexed content counts.
     This also starts the count after a use, which spares each query and write a look at the clock.
     """
     if (seconds := entry.definition.idle_seconds) is None:
