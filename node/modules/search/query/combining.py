@@ -85,6 +85,7 @@ class Combination(Step):
         is_known = ids < len(notes.results)
         ids = ids[is_known]
         scores = picked(scores, is_known)
+        # `maximum` turns `_NO_MATCH` into a score of 0.
         notes.results[ids] = (self._add or np.add)(np.maximum(notes.results[ids], 0), scores)
 
     def _narrow(self, notes: Notes, plan: Callable[[], Step]) -> None:

@@ -34,6 +34,7 @@ def term_name(term: bytes) -> bytes:
 def _with_stems(word: bytes, language: bytes) -> list[bytes]:
     """Return the terms that a word finds: itself, the words with its stem, and that stem as a word."""
     stems = stems_of(language)
+    # `stems[word]` is the cached term for indexing, which is empty for a short word. A query stems that too.
     stem = stems.stem(word) if len(word) < MIN_STEMMED_LENGTH else stems[word][len(STEM_MARK) :] or word
     return [word, STEM_MARK + stem] if stem == word else [word, STEM_MARK + stem, stem]
 

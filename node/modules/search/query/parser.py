@@ -241,6 +241,7 @@ class _Parser(Scanner):
             self.expect(b")")
         elif token == b"-" or token == b"~":
             self.take()
+            # In dialect 1, the prefix covers all that follows, up to a closer or one of these.
             enders = (b"-", b"~", b'"') if token == b"-" else (b"~",)
             child = self._sequence_1(fields, enders) if self.dialect == 1 else self._operand(fields)
             node = child and (Not(child) if token == b"-" else Maybe(child))

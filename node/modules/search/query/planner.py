@@ -181,12 +181,14 @@ class Planner:
                 return step
             return Planner(index, self._options, scorer(index), progress).plan(child)
 
+        # A removal does not count as a write, so the number of documents is compared too.
         state = (index.writes, len(index.ids))
         synonyms = index.synonyms.fingerprint
         pairs = list(zip(node.children, children, strict=True))
         if add is None:
             pairs.sort(key=lambda pair: pair[1].estimate)
         operands = [partial(plan, *pair) for pair in pairs]
+        # Noted results hold only for one scorer, and until FT.SYNUPDATE changes what a word matches.
         return combining.Combination(whole, operands, add, index, progress, (id(node), id(scorer), synonyms))
 
     def _any_of(self, children: list[Step]) -> Step:
@@ -448,8 +450,10 @@ class Planner:
         index = self._index.numbers.get(node.field)
         low = math.nextafter(node.low, math.inf) if node.excludes_low else node.low
         high = math.nextafter(node.high, -math.inf) if node.excludes_high else node.high
+        # `nextafter` cannot move beyond infinity, so `[(inf inf]` needs this test.
         if node.low == node.high and (node.excludes_low or node.excludes_high):
             return NOTHING
+        # A field with NOINDEX has numbers in the index only for SORTBY.
         if index is None or low > high or b"NOINDEX" in index.field.flags:
             return NOTHING
         return steps.Between(index, low, high, self._scorer.plain)

@@ -140,6 +140,7 @@ class Proximity:
             else _forms_among(columns, stems_of(language).__getitem__)
         )
         sounding = _forms_among(columns if self._has_sounds else [], indexed_sound)
+        # Such forms come from the texts of one batch, so those of an earlier batch do not apply.
         if language is not None or self._has_sounds:
             self._words.clear()
 

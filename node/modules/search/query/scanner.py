@@ -55,6 +55,7 @@ class Scanner:
         tokens: list[bytes] = self._pattern.findall(text)
         if len(tokens) > MAX_TOKENS:
             raise CommandError(f"The query has more than {MAX_TOKENS} tokens")
+        # Only then is the slower pass needed, which drops the comparisons that follow no field.
         if not COMPARISONS.isdisjoint(tokens):
             tokens = [match[0] for match in self._matches()]
         self._tokens = [*tokens, END, END]

@@ -169,6 +169,7 @@ class Terms(Step):
             count > 1 and count * (len(ids) + _ENTRIES_PER_CALL) > self.estimate + _ENTRIES_PER_CALL * 3
         )
         if len(ids) <= FEW and (lists := self._lists_to_tally()):
+            # Add in the order of the numpy path that this replaces, so that the sums are rounded alike.
             return scorer.tally(ids, lists[::-1] if reads_all else lists, postings.shift, self.field_bits)
         if reads_all:
             return super().test(ids)
@@ -345,6 +346,7 @@ class Union(Step):
             matches, more = child.test(ids)
             more = matching_only(more, matches if self._add else matches & ~mask)
             mask = mask | matches
+            # `matching_only` returns a single number only if it is 0, which changes nothing.
             scores = (self._add or np.add)(scores, more) if isinstance(more, np.ndarray) else scores
         return mask, scores
 
