@@ -67,6 +67,7 @@ class Pager:
             if isinstance(item, Ask):
                 return self._ask(call, id_, item)
             reply = self._reply(call, id_, item)
+            # A long page is encoded already. `spliced` builds the reply around its parts without a copy.
             return spliced(reply, call.protocol) if item.rows.size > PART_BYTES else reply
         except BaseException:  # also when the client has left
             self._stream.close()
@@ -146,6 +147,7 @@ def _pages(query: Aggregation) -> Generator[Any, None, None]:
             most = rows_per_batch(16 * len(batch.columns)) // 4
             while start < batch.count:
                 if page.count >= query.page_size:
+                    # The page goes to the client, so the idle cursor is not charged for it.
                     query.budget.release(page.rows.size)
                     yield page
                     page = Page.of(query)
@@ -171,6 +173,7 @@ def ft_cursor(call: Call, action: bytes, name: bytes, number: bytes, *options: b
         return count - len(catalog.cursors.by_id)
     cursor = catalog.cursors.by_id.get(id_)
     entry = entry_to_query(call, name)
+    # A cursor is found only under the name or an alias of its own index.
     if cursor is not None and (entry is None or entry.definition.name != cursor.index):
         cursor = None
     if action.upper() == b"DEL":

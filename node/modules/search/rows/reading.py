@@ -147,6 +147,7 @@ class Reader:
         size = min(FIRST_DOCUMENTS, most) if reads_documents else most
         budget = self._budget
         hides_some = self.visibility.hides_some
+        # One batch has all matches and is loaded before any pause, so no change needs to be tracked.
         if self.total <= size and not hides_some:
             size_before = budget.size
             batch = self._loaded(self._oldest() if oldest_first else self._runs.pop(), loader, first)

@@ -49,6 +49,7 @@ def write_rows(batch: Batch, output: Output, query: Aggregation) -> Iterator[Non
         parts[b"extra_attributes"] = yield from _expanded_fields(batch, query)
     elif not options.no_content:
         parts[b"extra_attributes"] = _fields(batch, options, replies_of if is_small else values_of)
+    # `Output.write` charges for the bytes of a large batch itself.
     query.budget.spend(2 * batch.count * (len(batch.columns) + 1), size * is_small)
     if protocol == 3 and not query.has_bare_rows:
         items = row_loops.result_maps(parts, batch.count)
