@@ -198,6 +198,7 @@ def _distance(*values: Value) -> Value:
     remaining = iter(values)
     for value in remaining:
         if isinstance(value, float):
+            # Two numbers become one string, so that `parse_point` checks both forms alike.
             value = b"%r,%r" % (value, as_number(next(remaining, None)))
         points.append(parse_point(as_text(value)))
     if len(points) != 2 or points[0] is None or points[1] is None:

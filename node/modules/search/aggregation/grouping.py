@@ -109,6 +109,7 @@ class Group:
                     columns |= zip(_state_names(number, reducer), reducer.states(groups), strict=True)
                 else:
                     columns[name] = yield from reducer.results(groups, budget)
+            # Subtotals keep their rows' ranks, by which the merging node orders the groups of all shards.
             batch = Batch(
                 self._ranks[groups] if gives_subtotals else np.arange(start, start + len(groups)), columns
             )

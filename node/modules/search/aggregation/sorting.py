@@ -76,6 +76,7 @@ class Arrange:
                 continue
             is_large = wanted is not None and batch.count > wanted
             held.add(batch.taken(self.best(batch, budget)) if is_large else batch)
+            # Dropping rows takes a sort, so wait until that frees more than half of them.
             if wanted is not None and held.count > 2 * wanted + 64:
                 held = yield from self._without_the_worst(held, wanted, budget)
             yield None
