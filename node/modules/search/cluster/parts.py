@@ -73,6 +73,7 @@ def former_part(query: Aggregation) -> list[Any]:
 
     That cannot name keys for another round, so this runs without pauses.
     """
+    # That answer has the key of each row. Other requests share the options, so add the load to a copy.
     query.options = query.options.copied()
     query.options.loads[_KEYS] = KEY
     rows = list[dict[bytes, Any]]()

@@ -65,6 +65,7 @@ def ask_shards(
     allows_partial = options.allows_some_shards and not options.needs_all_shards
     query = ShardQuery((*head, *command), part, merge_and_warn, timeout_ms, allows_partial)
     if in_steps is not None:
+        # A shard that refuses the command with this error is asked again in the former way.
         former = None if in_steps.former is None else (_UNKNOWN_COMMAND, (*head, *in_steps.former))
         # A query without a TIMEOUT of its own may take long, unless the directive sets a short limit.
         # `is_patient` extends the wait for shards that are still at work.

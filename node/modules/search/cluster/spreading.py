@@ -151,6 +151,8 @@ def ft_dropindex(call: Call, name: bytes, *options: bytes) -> Reply:
     command = b"FT._DELETEDOCS", *version_words(call, entry)
     if not call.can_wait:  # a single shard, or an error
         return call.ask_shards(
+            # A transaction or script cannot wait. A single shard runs the merge at once, which does the
+            # whole drop. With further shards, this fails before anything is deleted.
             ShardQuery(command, partial(check_caught_up, call, entry), lambda _: drop(b"DD"))
         )
     part = partial(_begin_deleting, call, entry)
@@ -167,6 +169,7 @@ def _drop_inherited(call: Call, entry: Entry, options: tuple[bytes, ...]) -> Rep
             call.check_replicas_keep_own_data()
         _begin_deleting(call, entry)
     records = _tombstones(call, entry.definition.name)
+    # `adopt` changes the selected database's catalog, and the index is in that of database 0.
     selected = call.db
     call.db = call.keyspace.databases[0]
     try:
@@ -192,6 +195,7 @@ def ft_dropindex_if_present(call: Call, name: bytes, *options: bytes) -> Reply:
 
 def ft_deletedocs(call: Call, *version: bytes) -> Reply:
     """Start to delete this shard's documents of the index that another node is dropping."""
+    # Another node is asking, so `ask_shards` runs only `part`, and reports the slots that it has covered.
     part = partial(_begin_deleting, call, check_version(call, Words(version)))
     return call.ask_shards(ShardQuery((b"FT._DELETEDOCS", *version), part, lambda answers: OK))
 
@@ -272,6 +276,7 @@ def compare_with_shards(call: Call, execute: Execute) -> None:
         # Clients flush no primary without slots, so it must not bring back what all shards have lost.
         return send_all() if call.has_slots else _drop_if_all_are_flushed(call, contents(call), send_all)
 
+    # Hold off the next round while this one waits for answers. `merge` sets the real time.
     versions.next_comparison_ms = now_ms + WAIT_MS
     ask_primaries(call, (b"FT._DIGEST",), partial(digest_of, call), merge)
     if returned := [key for key in contents(call) if is_flushed(call, key)]:

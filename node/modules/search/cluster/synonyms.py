@@ -81,6 +81,7 @@ def _add(call: Call, entry: Entry, group: bytes, words: Sequence[bytes], skips: 
         index.skip_documents(group, present)
     call.module_data_changed(keeps_indexes=True)
     name = entry.definition.name
+    # Without a new word, an old one is sent, so that replicas apply their skipped synonyms too.
     listed = new or [lowered(words[0])]
     call.propagate_data(*update_command(name, group, [_SKIP, *listed] if skips else listed))
 
@@ -161,6 +162,7 @@ def compare_with_shards(call: Call, execute: Execute) -> None:
         versions.next_synonyms_ms = now_ms + (pause_ms if buckets else max(COMPARE_EVERY_MS, pause_ms))
         return _send(call, records) if records else None
 
+    # Hold off the next round while this one waits for answers. `merge` sets the real time.
     versions.next_synonyms_ms = now_ms + WAIT_MS
     ask_primaries(call, (b"FT._SYNDIGEST",), partial(ft_syndigest, call), merge)
 

@@ -197,6 +197,7 @@ def adopt(call: Call, records: Iterable[Record], mode: bytes) -> None:
     """
     newer = [record for record in records if record.order > record_of(call, record.kind, record.name).order]
     newer.sort(key=lambda record: (record.kind == ALIAS, record.order))
+    # Parse all first, so that an invalid record changes nothing.
     definitions = [
         parse_definition([name, *words]) if kind == INDEX and words else None
         for kind, name, _, words in newer
@@ -243,6 +244,7 @@ def keep_stamps(call: Call, records: Sequence[Record], mode: bytes) -> None:
     versions = call.module_data(Versions)
     versions.stamps |= {(record.kind, record.name): record.stamp for record in records}
     versions.digest = None
+    # The timer compares digests with the other shards at its next tick.
     versions.next_comparison_ms = 0
     if len(versions.stamps) > MAX_DROPPED and mode != STAMPS:
         present = contents(call)
