@@ -42,6 +42,7 @@ class Hybrid(Aggregation):
         super().__init__(call, name, words)
         self.root = self.root and _for_hybrid(self.root, "SEARCH")
         self._vectors = self._vector_request(call, name)
+        # A row is a plain map of its fields, except from a cursor, which replies as FT.AGGREGATE's does.
         self.has_bare_rows = self.options.cursor is None
 
     def _parse(self, call: Call, words: Sequence[bytes]) -> Parsed:
@@ -55,6 +56,7 @@ class Hybrid(Aggregation):
 
     def _vector_request(self, call: Call, name: bytes) -> QueryRequest:
         """Return the request for the VSIM clause: its vector search, restricted by its FILTER."""
+        # The request parses the filter as its query. Then the vector search takes the place of that root.
         request = QueryRequest(call, name, self.options.filter, self.options, self.budget)
         node = self._node()
         among = request.root and _for_hybrid(request.root, "VSIM FILTER")
@@ -125,6 +127,7 @@ class Hybrid(Aggregation):
     def rows(self) -> Stream:
         """Yield the fused rows of all shards from the best on, through all stages."""
         fused = self.options.fusion.run(self._rounds(), self.budget)
+        # Without keys, `Arrange` sorts by the ranks, which the fusion has set to the rows' places.
         return run_stages(self.stages, Arrange().sorted(fused, self.budget), self.budget)
 
 
@@ -170,6 +173,7 @@ def ft_hybrid(call: Call, name: bytes, *words: bytes) -> Reply:
         return call.run_in_steps(_FusedPager(query).read(call))
     check_room_for_cursors(call, query.definition.name, 2)
     cursors: dict[bytes, Reply] = {}
+    # Each cursor needs a query of its own, because that holds the state of its reading and its fusion.
     for clause, each in ((SEARCH, query), (VSIM, Hybrid(call, name, words))):
         each.options.fusion.only = clause
         cursors[clause] = Pager(each).keep(call)
