@@ -12,7 +12,7 @@ from shoal.plugin import Budget, Call, CommandError, Reply
 
 
 def read_format(words: Words) -> bool:
-    """Return whether it is EXPAND."""
+    """Read the word after FORMAT, and return whether it is EXPAND."""
     if not words:
         raise CommandError("Need an argument for FORMAT")
     if (name := words.keyword()) not in (b"STRING", b"EXPAND"):

@@ -104,6 +104,7 @@ class _Explainer:
         """Return each row's explanation: that of the query's root, under any final line of the scorer."""
         scorer = self._scorer
         ids = self._ids
+        # KNN without a filter has no root. This one matches every document, with a score of 0.
         root = root or nodes.Maybe(nodes.Or([]))
         parts = self._node(root)
         if "final" not in self._lines:
