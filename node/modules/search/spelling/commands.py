@@ -89,6 +89,7 @@ def _change(
     stamps = call.module_data(Stamps)
     for word in words:
         change(name, word)
+    # The stamps are those of database 0, so a database's own dictionaries must leave them alone.
     for word in () if stamps.is_empty() or call.has_own_data else words:
         stamps.put((name, word), 0)
     if words:

@@ -125,7 +125,7 @@ class Dictionaries(ModuleData):
 
 @data_type("scdtype00", version=1)
 class _BeforeKeys(ModuleData):
-    """Redis also writes the type before the keys, without items. The log must not call that skipped data."""
+    """Loads the empty record that Redis also writes before the keys, so that it is not logged as skipped."""
 
     skips_other_versions = is_built_in = True
 

@@ -100,6 +100,7 @@ def _forget(call: Call, last: int) -> Reply:
     """Discard all words with a stamp up to `last`, after which all shards were flushed."""
     stamps = call.module_data(Stamps)
     if stamps.lowest <= last:
+        # Empty the dictionaries and the stamps, and then add the later words again.
         call.module_data(Dictionaries).flushed()
         _apply(call, stamps.take_after(last))
         call.module_data_changed(keeps_indexes=True)
@@ -143,6 +144,7 @@ def compare_with_shards(call: Call, execute: Execute) -> None:
             stamps.next_comparison_ms = now_ms + COMPARE_MS_PER_SHARD * len(answers)
         return _send(call, [LATE, *to_words(records)]) if records else None
 
+    # Hold off the next round while this one waits for answers. `merge` sets the real time.
     stamps.next_comparison_ms = now_ms + WAIT_MS
     ask_primaries(call, (b"FT._DICTDIGEST",), partial(ft_dictdigest, call), merge)
 
@@ -152,6 +154,7 @@ def _stamp_the_rest(call: Call, stamps: Stamps) -> None:
     dictionaries = call.module_data(Dictionaries)
     stamp = stamps.next_stamp(call.now_ms)
     for name, dictionary in dictionaries.by_name.items():
+        # Once there are as many stamps as words, none is missing, and the words need not be read.
         for word in (ITSELF, *dictionary.words()) if stamps.word_count < dictionaries.count else ():
             if not stamps.of((name, word)):
                 stamps.put((name, word), stamp)
