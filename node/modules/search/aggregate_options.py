@@ -137,8 +137,10 @@ class AggregateOptions(Options):
         if field is None:
             differs = False
         elif definition.is_json:
+            # The index has only a path's first number or string.
             differs = field.kind == NUMERIC or b"SORTABLE" in field.flags
         else:
+            # Without UNF, the index has a SORTABLE string case-folded.
             differs = field.kind != NUMERIC and b"SORTABLE" in field.flags and b"UNF" not in field.flags
         if differs:
             self.loads[HIDDEN + name] = name

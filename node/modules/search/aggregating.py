@@ -90,6 +90,7 @@ class Aggregation(QueryRequest):
         budget = QueryBudget(memory)
         text, options, parameters = self._parse(call, words)
         super().__init__(call, name, text, options, budget, parameters)
+        # All queries share this limit. Each new one updates it, since the directives may have changed.
         memory.limit = _memory_limit(call, self.max_bytes)
         if options.expands_json:
             check_expandable(call, self.definition)
@@ -152,6 +153,7 @@ class Aggregation(QueryRequest):
         self.page_size = size or self.page_size
         self.spent_ns = 0
         if self._reader is not None:
+            # This command's user or ACL rules may differ from those that opened the cursor.
             self._reader.visibility.renew(call)
 
     def pull(self, stream: Stream) -> Generator[None, None, Any]:
@@ -163,6 +165,7 @@ class Aggregation(QueryRequest):
         budget = self.budget
         timeout_ns = self.timeout_ms * 1_000_000
         can_wait = call.can_wait
+        # In a transaction or script, all steps run in one piece, and so share one time limit.
         if not can_wait:
             self.limit_time(call, timeout_ns)
         units = 4 * STEP_UNITS  # a small query has no pause
@@ -228,6 +231,7 @@ class Aggregation(QueryRequest):
         if self._plan.is_paged:
             # One row more than a page tells whether that page is the last.
             most = min(most, max(self.page_size + 1, MIN_CURSOR_BATCH))
+        # `_find` has sorted KNN's matches by distance, and that order must stay.
         yield from reader.rows(loader, oldest_first=oldest_first and not self.nearest, most=most, first=first)
         set_aside += reader.finish()
         self._stop_reading()
@@ -236,6 +240,7 @@ class Aggregation(QueryRequest):
         """Run the query on this node, and compute its scores and distances. KNN's matches are sorted."""
         options = self.options
         score_names = self._plan.score_names
+        # The `Reader` drops the matches that the client must not see, because it can pause meanwhile.
         matches = find_matches(self.call, self, options, bool(score_names), keeps_invisible=True)
         ids = matches.ids
         given: dict[bytes, Any] = matches.distances
@@ -276,6 +281,7 @@ class Aggregation(QueryRequest):
         rows = self.own_rows(set_aside, oldest_first=oldest_first, units=units)
         rows = self.through(self.leading, rows)
         if isinstance(stage, Arrange) and is_cut:
+            # The node that was asked sorts again, and breaks ties by the rows' original ranks.
             return replace(stage, offset=0, limit=stage.wanted, keeps_ranks=True).run(rows, self.budget)
         if isinstance(stage, Group) and stage.has_subtotals:
             return stage.run(rows, self.budget, gives_subtotals=True)
@@ -323,6 +329,7 @@ class Aggregation(QueryRequest):
                 yield from self._merged(answers)
             if not self._rounds_left:
                 return
+            # The next round matches only its keys. Other requests share the options, so change a copy.
             self.options = copy(self.options)
             self.options.in_keys = keys = self._rounds_left.pop(0)
             self.budget.release(column_size(cast(list[Value], keys)))

@@ -48,6 +48,7 @@ def _attempt(call: Call, search: Search) -> Reply:
     part = partial(search.part, call)
     merge = partial(search.merge, call)
     command = (b"FT.SEARCH", *search.words)
+    # The shards may pause too. None says that one of an earlier release takes the same command.
     in_steps = InSteps(None, search.timeout_ms)
     return ask_shards(call, search.entry, command, part, merge, search.options, in_steps)
 
@@ -69,6 +70,7 @@ def ft_explaincli(call: Call, name: bytes, *words: bytes) -> list[bytes]:
                 raise error from None
             raise
     explainer = Explainer(call.db.index_of(search.entry), search.options, search.dialect, search.check)
+    # With the empty last line, FT.EXPLAIN's text ends in a newline.
     return [*explainer.lines(search.root), b""]
 
 

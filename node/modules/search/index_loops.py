@@ -155,6 +155,7 @@ class EntryLists:
             if type(found) is Chunks:
                 chunks = found
                 chunks.remove(lowest, self._chunk_size)
+                # Only at half the size, so that a list near the limit does not switch back and forth.
                 if chunks.count <= self._chunk_size // 2:
                     self.lists[term] = array("q", b"".join(chunks.arrays))
             elif type(found) is int:

@@ -161,6 +161,7 @@ def summarized(
 def _best_groups(marks: list[Mark], idfs: list[int], count: int) -> list[list[Mark]]:
     """Group neighboring marks, and keep the `count` groups with the highest scores."""
     groups: list[list[Mark]] = []
+    # Positions start at 1, so the first mark always opens a group.
     last = -MAX_GAP
     for mark in marks:
         if mark[2] - last > MAX_GAP:

@@ -80,6 +80,7 @@ class QueryRequest:
         self.timeout_ms: int = timeout_ms if options.timeout_ms is None else options.timeout_ms
         self.budget = budget or Budget()
         self.check = self.budget.check
+        # Keeps the results of slow loops while a long FT.SEARCH pauses, so that it need not repeat them.
         self.progress = Progress(call, self.check)
         self.limit_time(call, self.timeout_ms * 1_000_000)
 
@@ -99,6 +100,7 @@ class QueryRequest:
     def add_filters(self, filters: list[Node]) -> None:
         """Let the query match only what these nodes match too."""
         if self.nearest is not None:
+            # The filters apply before the K nearest are chosen. Only the KNN node is not shared by requests.
             among = self.nearest.filter
             self.nearest.filter = And(filters if among is None else [among, *filters])
         elif self.root is not None:
@@ -137,6 +139,7 @@ def find_matches(
     caller must apply `Matches.visibility`.
     """
     index = request.db.index_of(request.entry)
+    # Counted for FT.INFO and INFO.
     index.uses[request.dialect] += 1
     scorer = options.scorer(index) if needs_scores else Scorer(index)
     planner = request.new_planner(index, options, scorer, request.progress)
@@ -150,6 +153,7 @@ def find_matches(
         given = steps.Given(np.fromiter(named, np.int64), 0.0)
         step = given if step is None else steps.Intersection([step, given], request.check)
     if nearest is not None:
+        # Invisible documents are refused during the search, so that they take none of the K places.
         ids, nearness = _nearest(request, index, step, accept)
         scores = step.test(ids)[1] if step is not None and needs_scores else 0.0
     else:

@@ -31,6 +31,7 @@ def ft_drop(call: Call, name: bytes, *options: bytes) -> Reply:
     """
     option = _only_option("FT.DROP", options)
     if option in (b"KEEPDOCS", b"_FORCEKEEPDOCS"):
+        # Without an option, a TEMPORARY index would take its documents along.
         return ft_dropindex(call, name, b"_FORCEKEEPDOCS")
     return ft_dropindex(call, name, option or b"DD")
 
@@ -55,6 +56,7 @@ def ft_mget(call: Call, name: bytes, *keys: bytes) -> Reply:
     entry = named_entry(call, name)
     contents = {key: _content(call, entry, key) for key in dict.fromkeys(keys)}
     reply = [contents[key] for key in keys]  # a key may be repeated, so the data does not bound it
+    # A reply beyond the client's output limit disconnects it, so the None is never sent.
     return reply if call.may_answer_with(sum(map(len, filter(None, reply)))) else None
 
 
@@ -114,6 +116,7 @@ def _parse_addition(score: bytes, arguments: tuple[bytes, ...]) -> _Addition:
         raise CommandError("Fields must be specified in FIELD VALUE pairs")
     if addition.special.get(b"LANGUAGE", b"english").lower() not in LANGUAGES:
         raise CommandError("Unsupported language")
+    # A score of 1 is not stored, except with PARTIAL, where the hash may still have an older one.
     if number != 1 or b"PARTIAL" in addition.switches:
         addition.special[b"SCORE"] = score
     addition.condition = addition.special.pop(b"IF", None)
@@ -140,6 +143,7 @@ def ft_add(call: Call, name: bytes, key: bytes, score: bytes, *arguments: bytes)
         raise CommandError("Document already exists", is_conflict=True)
     elif addition.condition is not None and not _holds(call, addition.condition, entry.definition, old):
         return Status(b"NOADD")
+    # This may add a field such as `__score` to the index, or fail. So it precedes the deletion.
     pairs = *addition.pairs, *special_fields.pairs_for(call, entry, addition.special)
     if b"PARTIAL" not in addition.switches:
         delete_document(call, call.db, key)

@@ -147,7 +147,7 @@ COMMON_SWITCHES = {
 
 
 def read_limit(words: Words) -> tuple[int, int]:
-    """Return the offset and the count."""
+    """Read the arguments of LIMIT, and return the offset and the count."""
     if len(words) < 2:
         raise CommandError("LIMIT requires two arguments")
     offset = to_whole(words.take("LIMIT"))

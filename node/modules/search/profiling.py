@@ -168,6 +168,7 @@ def ft_profile(call: Call, name: bytes, *arguments: bytes) -> Reply:
     query = ProfiledAggregation(call, name, words)
 
     def finish(results: Reply) -> Reply:
+        # There are none if this node has answered alone.
         if query.shard_profiles:
             return _with_profile(call, results, query.shard_profiles, started_ns, query.stage_meters)
         return _with_profile(call, results, [query.profile()], started_ns)

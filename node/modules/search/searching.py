@@ -144,6 +144,7 @@ class Search(QueryRequest):
             columns.append(explanations(self, options, index, ids[positions], columns[SCORE]))
         if options.no_content and not options.with_payloads:
             return total, columns
+        # This looks at the index, so it precedes `read_rows`, whose reads can expire a document.
         highlighter = (
             Highlighter(self, options, index, ids[positions], self._styled) if self._styled else None
         )
@@ -188,6 +189,7 @@ class Search(QueryRequest):
         few of many matches are wanted, `_finalists` narrows them down first. Otherwise all values are
         compared.
         """
+        # In descending order, the newer document wins a tie.
         serials = -index.serials[ids] if self.options.is_descending else index.serials[ids]
         sort_values = index.sort_values.get(name)
         is_descending = self.options.is_descending

@@ -79,11 +79,13 @@ def one_edit_away(word: bytes, first_from: Callable[[bytes], bytes], skips_last:
         found.add(head + tail)
         if skips_last and not tail:
             break
+        # Begin at the space, to skip control bytes such as those that end a key or mark a stem.
         other = first_from(head + b" ")
         while other and other.startswith(head):
             longer = other[: _letter_end(other, start)]
             found.add(longer + tail)  # replaces the letter
             found.add(longer + rest)  # inserts before it
+            # Skip all strings with this letter. `max` ensures progress even in invalid UTF-8.
             other = first_from(max(longer + BEYOND, other + b"\0"))
         start = end
     return found
@@ -224,7 +226,7 @@ class Best:
         self._table = table
         self._count = count
         self._typed = typed
-        """The length of the prefix."""
+        """The length of the prefix in bytes, although that of a suggestion is in letters."""
         self._check = check
         self._heap: list[tuple[float, int, bytes, bytes]] = []
         """The best so far, with the worst of them on top: rank, negated serial, key and payload."""

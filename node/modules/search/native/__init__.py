@@ -1,1 +1,1 @@
-"""The C types of the loops that build an index."""
+"""The C types with which the `*_loops.py` files of search are compiled."""
