@@ -4,6 +4,7 @@ A *route* is the tuple of names and indexes that leads from the root to a value,
 its value. A value's *kind* is the first byte of its text. A *legacy* path, such as `.a.b`, has the syntax
 from before JSONPath. *Canonical* text is valid JSON without spaces, in the one spelling that is stored
 (`text.py`).
+An error with `is_conflict` is due to the stored data, and does not stop an AOF's load.
 """
 
 from __future__ import annotations
@@ -131,6 +132,7 @@ def check_growth(
         raise CommandError(TOO_LARGE)
     if (copies := len(routes) - 1) and not is_replaying:
         size = copies * len(value)
+        # Eviction may make room for the copies, but the document itself must stay.
         if size > SMALL_BYTES and not call.has_room_for(size, len(document.node)):
             raise CommandError(NO_ROOM)
         budget = PathBudget(len(document.node), factor=2, error=TOO_MANY_COPIES)

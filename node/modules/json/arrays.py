@@ -208,6 +208,7 @@ def json_arrappend(call: Call, key: bytes, written: bytes, *texts: bytes) -> Rep
     if route is None or (array := follow(document.node, route)) is None or kind_of(array) != ARRAY:
         return _insert(call, key, document, path, None, values)
     # The fast path, for a path that leads straight to one array.
+    # The brackets stand for the array, so that its level counts toward the depth of the values.
     check_growth(call, document, (route,), b"[%b]" % b",".join(values))
     count = count_of(array)
     document.update(route, lambda node: spliced(node, count, count, values))
@@ -278,7 +279,7 @@ def json_arrpop(call: Call, key: bytes, *arguments: bytes) -> Reply:
     matches = path.find(document.node, call.is_replaying)
     has_elements = False
     for _, node in targets_of(matches, (ARRAY,), path, NOT_AN_ARRAY):
-        has_elements |= len(node) > len(b"[]")
+        has_elements |= len(node) > len(b"[]")  # a node's length is that of its text
 
     def pop(array: Node) -> tuple[Node, Reply]:
         at = _clamped(index, count_of(array))

@@ -94,7 +94,7 @@ class Term:
         if self.is_literal:
             return self.text
         if self.text not in search.from_root:
-            search.enter(fixed_steps(self.selectors))
+            search.enter(fixed_steps(self.selectors))  # what it searches adds to the budget's allowance
             search.from_root[self.text] = self._only_matches([search.root], search)[0]
         return search.from_root[self.text]
 
@@ -315,7 +315,8 @@ def _matches(text: Node, pattern: Node, search: Search) -> bool:
         # A write from the primary or the AOF must not be skipped, so it stops the node.
         raise (RuntimeError if search.is_replay else CommandError)(message) from error
     states = 0 if compiled is None else compiled.programsize
-    if pattern != search.last_pattern:  # the cache must not decide what a write may do
+    # Charge for compiling even after a hit in `_compiled`, so that a refusal does not depend on that cache.
+    if pattern != search.last_pattern:
         search.last_pattern = pattern
         search.spend(_COMPILING + (3 * states or _FAILED_COMPILING))
     search.spend(2 * PYTHON_STEP, len(text) * (1 + states // STATES_PER_PASS) * READS_PER_PASS)

@@ -64,7 +64,7 @@ class Branch:
         return self._length + 1 if self._length else 2  # the closing bracket replaces the last comma
 
     def __bytes__(self) -> bytes:
-        if self._length < 64 * PIECE_BYTES:
+        if self._length < 64 * PIECE_BYTES:  # short enough to copy once for each level
             return self._joined_text()
         parts: list[bytes] = []
         for _ in self.add_text(parts):
@@ -167,7 +167,7 @@ class Object(Branch):
         for name, node in self.members.items():
             batch += (name, b":")
             if isinstance(node, bytes) and len(node) < PIECE_BYTES and len(batch) < PIECE_BYTES:
-                batch += (node, b",")
+                batch += (node, b",")  # short members are joined into one part, and take no step of their own
                 continue
             parts.append(b"".join(batch))
             yield from add_text(node, parts)
@@ -406,7 +406,7 @@ def _read_object(text: bytes, start: int) -> tuple[Object, int]:
             name_end = text_loops.next_value(text, at) - 1
             node, end = _read_long(text, name_end + 1)
             members[text[at:name_end]] = node
-            extra_size += node.__sizeof__() - len(node) - _EMPTY_BYTES
+            extra_size += node.__sizeof__() - len(node) - _EMPTY_BYTES  # beyond that of a text
             at = end + text.startswith(b",", end)
     length = at - start if members else 0
     # In memory, each name and value has the header of a `bytes` in place of its delimiter.

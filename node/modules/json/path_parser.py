@@ -259,6 +259,7 @@ class _Parser:
         start = self.position()
         selector = self.numbers()
         if selector is None:
+            # The calls of `expect` only note what else could have begun here, for a syntax error.
             if (name := self.string()) is not None:
                 selector = self.names(name)
             elif self.take(b"*"):

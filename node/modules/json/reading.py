@@ -247,6 +247,7 @@ def _get_options(call: Call, arguments: Sequence[bytes]) -> tuple[list[Path], La
         name = argument.upper()
         if name not in _OPTIONS:
             paths.append(path_of(argument))
+        # After a path, RESP2 accepts a valid FORMAT, which then has no effect.
         elif name == b"FORMAT" and call.protocol == 2 and not paths:
             raise CommandError(NO_FORMAT_IN_RESP2)
         elif name != b"NOESCAPE":
@@ -270,6 +271,7 @@ def json_mget(call: Call, *arguments: bytes) -> Reply:
     values = map(call.db.read, arguments[:-1])
     documents = [value if type(value) is Document else None for value in values]
     budget = None
+    # A short command can search much, or repeat a large key. Each document adds to the allowance only once.
     if path.route is None or len(documents) > _FEW_PATHS:
         distinct = set(filter(None, documents))
         budget = budget_for(sum([len(each.node) for each in distinct]), extra=WORK_PER_PATH * len(distinct))

@@ -3,6 +3,7 @@
 `written` is a path as the client wrote it. A JSONPath, which begins with `$`, gets a result for each match,
 with a null for a value of another type. A legacy path changes all its matches too, but gets only the last
 result. A match is a pair of a route (the names and indexes that lead to a value) and that value.
+An error with `is_conflict` is due to the stored data, and does not stop an AOF's load.
 """
 
 from __future__ import annotations

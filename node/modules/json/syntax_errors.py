@@ -132,6 +132,7 @@ class _Reader:
             raise self.error("invalid number")
         if not found[0][-1:].isdigit():
             raise self.error("invalid number", _NO_VALUE)
+        # `error` points at the next byte, so step back to the last digit.
         if math.isinf(float(found[0])):
             self.at -= 1
             raise self.error("number out of range")

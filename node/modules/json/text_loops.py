@@ -87,6 +87,7 @@ def child_start(text: bytes, start: int, step: Any) -> int:
                 return at + len(name) + 1
             at = next_value(text, next_value(text, at))
         return -1
+    # An index beyond the length of the text finds nothing, and might not fit in the C loop below.
     if text[start] != OPEN_ARRAY or text[at] == CLOSE_ARRAY or step >= len(text):
         return -1
     for _ in range(step):

@@ -7,6 +7,7 @@ stores it: its text, or a branch if it is an object or array of `PIECE_BYTES` or
 A *piece* is a text shorter than `PIECE_BYTES`. A value's *kind* is the first byte of its text. *Canonical*
 text is the one spelling that is stored. A budget bounds the work of paths that search, and raises once that
 is spent.
+An error with `is_conflict` is due to the stored data, and does not stop an AOF's load.
 """
 
 from __future__ import annotations
@@ -237,6 +238,7 @@ def _places(
     matches = path.find(document.node, call.is_replaying, budget)
     if matches and condition != b"NX":
         routes = outermost([route for route, _ in matches]) if path.route is None else [path.route]
+        # The old values go. Subtracting only the first keeps the growth an upper bound.
         return Places(routes, False, -len(matches[0][1]))
     if condition != b"XX" and not path.is_static:
         raise CommandError("Err wrong static path")
@@ -282,6 +284,7 @@ def json_mset(call: Call, *arguments: bytes) -> Reply:
         writes.append((key, path, value))
         if budget is not None and places is not None and len(places.routes) > 1:
             _pay_for_copies(budget, len(places.routes), value)
+    # The writes search their paths again. They get a larger budget, so that what has passed also fits.
     return _set_all(call, writes, budget and _budget_of_many(call, arguments, 2, budget.work))
 
 
@@ -362,6 +365,7 @@ def _merge(call: Call, key: bytes, document: Document | None, path: Path, patch:
     places = None if document is None else _places(call, document, path)
     if document is None or places is None or places.are_new:
         return _set(call, key, document, path, patch, None)
+    # Counting the ends of names estimates the members of the patch, at all levels.
     check_growth(call, document, places.routes, patch, work=MERGING * patch.count(b'":'))
     merge = partial(_merged, packed(patch))
     for route in places.routes:
@@ -382,6 +386,7 @@ def _merged(patch: Node, node: Node) -> Node:
     for name, member in members_of(patch).items():
         exists = follow(node, (name,)) is not None
         if member != b"null":
+            # A missing member is added as a null, which the merge then replaces.
             node = updated(
                 node if exists else with_member(name, b"null", node), (name,), partial(_merged, member)
             )
@@ -417,7 +422,7 @@ def _delete_matches(document: Document, matches: list[Match]) -> int:
     routes = outermost([route for route, _ in matches if route])
     for route in routes:
         by_parent.setdefault(route[:-1], []).append(route[-1])
-    # Removing an element moves the later ones, so the routes that lead through arrays come first.
+    # Removing an element moves the later ones, so the deepest parents come first, while their routes hold.
     for parent in sorted(by_parent, key=len, reverse=True):
         document.update(parent, partial(_without, by_parent[parent]))
     return len(routes)
@@ -436,6 +441,7 @@ def _emptied(call: Call, key: bytes) -> None:
 def _without(steps: list[Step], node: Node) -> Node:
     """Return an object or array without the children that have these names or indexes."""
     if kind_of(node) == OBJECT:
+        # The order shows in the result, because the last member takes the place of a removed one.
         for name in sorted([step for step in steps if isinstance(step, bytes)]):
             node = without_member(name, node)
         return node

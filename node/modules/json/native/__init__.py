@@ -1,1 +1,1 @@
-"""The compiled `text_loops.py`."""
+"""The compiled `text_loops.py` and `node_loops.py`."""
