@@ -77,6 +77,7 @@ class Block:
         count = (size - 1) >> _PAGE_SHIFT
         self.size = size
         self._last = bytearray(size - (count << _PAGE_SHIFT))
+        # A block of one page saves memory with shared placeholders, which it never changes.
         self._pages = [_ZEROS] * count if count else _NO_PAGES
         """All pages but the last."""
         self._owned = bytearray(count) if count else _ZEROS
@@ -180,6 +181,6 @@ class Block:
 def _word_start(page: bytearray, index: int) -> int:
     """Return where a word of a block is in its page."""
     at = 4 * index & _IN_PAGE
-    if at + 4 > len(page):
+    if at + 4 > len(page):  # the callers use C pointers, which have no bounds checks
         raise IndexError(index)
     return at

@@ -3,6 +3,7 @@
 A filter is a chain of *layers* of a fixed size, of which the `newest` takes new items (`bloom.py`). It *is
 ordinary* if an item needs few hashes. In any other, the work of one command is limited, in units of about a
 nanosecond, so that it cannot stall the node. `store` creates a key, and propagates the filter's exact shape.
+An error with `is_conflict` is due to the stored data, and does not stop an AOF's load.
 """
 
 from __future__ import annotations
@@ -82,8 +83,9 @@ class Plan:
         """Return an empty filter with one layer. Raises CommandError if it is too large."""
         options = UNROUNDED | filter_loops.LONG_HASHES | (0 if self.scales else NONSCALING)
         error = MAX_ERROR_RATE if self.error > MAX_ERROR_RATE and _caps_error_rate(call) else self.error
+        # Each layer gets half the rate of the one before. Starting at half keeps their sum below `error`.
         error *= TIGHTENING if self.scales else 1
-        if not error:
+        if not error:  # halving has rounded a tiny rate to 0
             raise CommandError("ERR could not create filter")
         shape = Shape.planned(self.capacity, error, options)
         require_room(call, shape.size, MAX_FILTER_BYTES, TOO_LARGE)
@@ -222,6 +224,7 @@ def _add_all(call: Call, key: bytes, bloom: BloomFilter, items: Sequence[bytes])
     The replies end early once a filter that does not scale is full. Replicas get only the added items, so
     they add no layer that was refused here.
     """
+    # A layer gets its pages on first use, so ask whether the system has them before any bit is set.
     if error := lacks_memory(call, bloom.newest, len(items) * bloom.newest.hashes):
         raise error
     replies: list[Reply] = []
@@ -261,7 +264,7 @@ def _grow(call: Call, key: bytes, bloom: BloomFilter, items: int) -> CommandErro
     layer = filter_loops.Layer(*shape)
     if (error := lacks_memory(call, layer, items * layer.hashes)) is None:
         bloom.append(layer)
-        call.db.changed(key, None)
+        call.db.changed(key, None)  # counts the layer's memory, without a keyspace event
     return error
 
 

@@ -55,7 +55,7 @@ class Centroids:
 
     def compressed(self, compression: int) -> Centroids:
         """Return sorted centroids, which may be these. Nothing changes."""
-        if self.merged == len(self.means) or self.total <= 1:
+        if self.merged == len(self.means) or self.total <= 1:  # a merge divides by log(total)
             return self
         if len(self.means) != len(self.weights):
             raise ValueError("a centroid has no weight")
@@ -177,9 +177,9 @@ def _merge_neighbors(
         high = (before + joint) / total
         shift = (mean - last_mean) * weight / joint
         if joint * scale <= low * (1 - low) and joint * scale <= high * (1 - high):
-            if math.isinf(shift):
+            if math.isinf(shift):  # it has overflowed, so divide first
                 shift = (mean / joint - last_mean / joint) * weight
-            means[last] = min(last_mean + shift, mean)
+            means[last] = min(last_mean + shift, mean)  # rounding must not break the order
             weights[last] = joint
         else:
             before += last_weight
@@ -327,7 +327,7 @@ class Estimates:
         end = bisect_right(means, value)
         if first == end:
             return self._weight_below(first - 1, first, value) / total
-        if first == len(means) - 1:
+        if first == len(means) - 1:  # it equals the last mean, so it counts as the largest observation
             return 1 - 0.5 / total
         return (self._before[first] + self._before[end]) / 2 / total
 
@@ -338,6 +338,7 @@ class Estimates:
         start = self._center(left) + (0.5 if self._weights[left] == 1 else 0.0)
         span = self._center(right) - (0.5 if self._weights[right] == 1 else 0.0) - start
         step = span * (value - low) / (high - low)
+        # If the direct formula has overflowed or underflowed, divide first.
         return start + (step if 0 < step < _INFINITY else span * _share(value, low, high))
 
     def rank(self, value: float, is_reversed: bool) -> int:
@@ -353,6 +354,7 @@ class Estimates:
         position = self.cdf(value) * total
         whole = int(position)
         fraction = position - whole
+        # Both directions round to the nearest rank, and a half down.
         return total - whole - (fraction >= 0.5) if is_reversed else whole + (fraction > 0.5)
 
     def by_rank(self, rank: int, is_reversed: bool) -> float:
@@ -389,4 +391,5 @@ class Estimates:
 
 def _tail(share: float, weight: float) -> float:
     """The weight between an extreme observation and a value on the way to the nearest centroid."""
+    # The extreme observation counts as half for a value that equals it, and otherwise as a whole.
     return 1 + share * (weight / 2 - 1) if share else 0.5

@@ -2,6 +2,7 @@
 
 `require_work` refuses a command that would stall the node, from its work for each item and for each byte of
 the items, in units of about a nanosecond. Only a sketch of very many rows comes near that limit.
+An error with `is_conflict` is due to the stored data, and does not stop an AOF's load.
 """
 
 from __future__ import annotations
@@ -63,6 +64,7 @@ def initbyprob(call: Call, key: bytes, error: bytes, probability: bytes) -> Repl
     width = 2 / _fraction(error, "CMS: invalid overestimation value")
     chance = _single(_fraction(probability, "CMS: invalid prob value"))
     depth = _single(_single(math.log10(chance)) / _LOG_OF_HALF) if chance else 0
+    # A tiny error makes the width infinite, which `ceil` cannot take. `_create` refuses the capped one.
     return _create(call, key, math.ceil(min(width, 2 * INT64_MAX)), math.ceil(depth))
 
 

@@ -56,6 +56,7 @@ class Header(NamedTuple):
         require(0 < self.bucket_size <= MAX_BUCKET_SIZE, "the bucket size")
         require(0 < self.max_iterations <= MAX_ITERATIONS, "the number of iterations")
         require(self.expansion == next_power_of_two(self.expansion) <= MAX_EXPANSION, "the expansion")
+        # With expansion 0, a filter never grows. From 2 on, each table at least doubles, so 64 is ample.
         require(0 < self.tables <= {0: 1, 1: MAX_TABLES}.get(self.expansion, 64), "the number of tables")
         return self
 

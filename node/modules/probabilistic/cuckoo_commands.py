@@ -3,6 +3,7 @@
 A filter grows by adding *tables*, which Redis calls sub-filters. The work of one command is limited, in units
 of about a nanosecond, so that it cannot stall the node (`sketch.py`). `store` creates a key, and propagates
 the filter's exact shape. A replayed command was accepted by its primary, so most limits do not apply to it.
+An error with `is_conflict` is due to the stored data, and does not stop an AOF's load.
 """
 
 from __future__ import annotations
@@ -184,6 +185,7 @@ def _add_all(
     `is_unique` skips those that the filter may have. Replicas get only the added items, so they add no table
     that was refused here.
     """
+    # A table gets its pages on first use, so ask whether the system has them before any is written.
     if error := lacks_memory(call, cuckoo.tables[-1], len(items)):
         raise error
     outcomes: list[int | CommandError] = []
@@ -223,7 +225,7 @@ def _grow(call: Call, key: bytes, cuckoo: CuckooFilter, items: int) -> CommandEr
     table = filter_loops.Table(last.buckets * cuckoo.expansion, last.bucket_size)
     if (error := lacks_memory(call, table, items)) is None:
         cuckoo.tables += (table,)
-        call.db.changed(key, None)
+        call.db.changed(key, None)  # counts the table's memory, without a keyspace event
     return error
 
 

@@ -66,7 +66,7 @@ class Filter(Sketch):
         """Yield the LOADCHUNKs that rebuild the filter: the header, then all but the long runs of zeros."""
         yield self.load_command, key, b"1", self.header()
         cursor = 1
-        gap = bytes(MIN_GAP_BYTES + len(key))
+        gap = bytes(MIN_GAP_BYTES + len(key))  # a further command also repeats the key
         for block in self.blocks():
             for page in block.pages():
                 if page is not block_loops.ZEROS and page != block_loops.ZEROS:

@@ -75,7 +75,7 @@ class Sketch(ModuleValue):
 def as_item(block: block_loops.Block) -> Item:
     """Return a block's contents as one string item for `save`."""
     pages = block.pages()
-    return Pages(pages) if len(pages) > 1 else pages[0]
+    return Pages(pages) if len(pages) > 1 else pages[0]  # `Pages` are compressed if mostly zeros
 
 
 def read_pages(items: Items) -> Loading[tuple[list[bytearray], int]]:

@@ -41,7 +41,7 @@ class TDigest(centroid_loops.Digest, ModuleValue):
         copy.minimum = self.minimum
         copy.maximum = self.maximum
         copy.centroids = self.centroids.copied()
-        if self.view is not None:
+        if self.view is not None:  # a view decides whether the next write compresses
             copy.viewed()
         return copy
 

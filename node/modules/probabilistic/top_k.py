@@ -82,7 +82,7 @@ class TopK(counting_loops.HeavyKeeper, Sketch):
         for entry, (fingerprint, _, count, _) in enumerate(_ENTRY.iter_unpack(heap)):
             name = yield from items.string()
             require(name.endswith(b"\0"), "the end of a name")
-            if fingerprint or count or len(name) > 1:
+            if fingerprint or count or len(name) > 1:  # an unused entry keeps None as its name
                 sketch.heap.set_word(2 * entry, fingerprint)
                 sketch.heap.set_word(2 * entry + 1, count)
                 sketch.set_name(entry, name[:-1])

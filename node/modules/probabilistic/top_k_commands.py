@@ -2,6 +2,7 @@
 
 The work of one command is limited, in units of about a nanosecond, so that it cannot stall the node. An item
 that collides in a row draws random numbers to decay the count there, and `sketch.draws` counts those.
+An error with `is_conflict` is due to the stored data, and does not stop an AOF's load.
 """
 
 from __future__ import annotations
@@ -47,6 +48,7 @@ def _existing(sketch: TopK | None) -> TopK:
 def _for_items(call: Call, sketch: TopK | None, items: Sequence[bytes]) -> TopK:
     """Return the sketch. Raises CommandError if it is missing, or if these items are too much work for it."""
     sketch = _existing(sketch)
+    # An item visits each row, and may scan the heap. Each row hashes all its bytes again.
     require_work(call, items, PER_ROW * sketch.depth + len(sketch.names) // 2, sketch.depth)
     return sketch
 
