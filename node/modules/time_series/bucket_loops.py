@@ -231,6 +231,7 @@ class Bucket:
                     results.append(result)
             self.add(time, value)
             index += 1
+            # `_add_run` keeps only plain sums and extremes, so twa, countnan and countall cannot use it.
             if self.count and self.kind < _TWA and not self.total_is_mean:
                 index = self._add_run(time_at, value_at, index, size)
 
@@ -257,7 +258,7 @@ class Bucket:
             self.total = total
             self.low = low
             self.high = high
-            if self.kind != _AVG:
+            if self.kind != _AVG:  # like `add`, which keeps no squares for avg
                 self.squares = squares
             self.count += index - first
             self.last_time = time_at[index - 1]

@@ -57,7 +57,7 @@ class Chunk:
         self.count = self.bits = self.last_word = 0
         self.first_time = self.last_time = self.step = 0
         self.first_value = self.last_value = 0.0
-        self.leading = self.trailing = 32
+        self.leading = self.trailing = 32  # an empty place, so the first change gets a new one
         # What `replace_last` needs to take the last value back.
         self._last_width = self._earlier_leading = self._earlier_trailing = 0
         self._earlier_value = 0.0
@@ -123,7 +123,7 @@ class Chunk:
         prefix = min(ones + 1, _WIDEST)
         width = _WIDTHS[ones]
         room = self.size * 8 - self.bits - prefix - width
-        if room < _MAX_VALUE_BITS and room < self._width_of(value):
+        if room < _MAX_VALUE_BITS and room < self._width_of(value):  # measure only if it is tight
             return False
         self._put(_low_bits(_ALL, ones), prefix)
         self._put(_low_bits(change, width), width)
@@ -295,7 +295,7 @@ def unpack(
             trailing = max(64 - leading - block, 0)
             at += _PLACE_BITS
         if head & 1:  # the value changes
-            # `head` has at least 63 bits.
+            # `head` has at least 63 bits. After a prefix of only 2, it already holds a block of up to 61.
             head = sample_casts.bits_at(data, length, rest, at) if head & 2 or block > 61 else head >> 2
             bits ^= _low_bits(head, block) << trailing & _ALL
             at += block

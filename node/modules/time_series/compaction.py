@@ -34,6 +34,7 @@ def follow_append(db: Database, series: Series, previous: int, time: int, value:
             _open(bucket, series, previous, time)
         if time < bucket.end:
             bucket.add(time, value)
+        # Without a destination, the old bucket stays, so that `_catch_up` can go on from its end.
         elif series.destination(db, name) is None:
             continue
         elif previous >= bucket.end:  # the bucket closed while the destination was away
@@ -78,6 +79,7 @@ def _mark_stale(bucket: bucket_loops.Bucket, low: int, high: int) -> None:
 
 def _refresh(db: Database, series: Series, name: bytes, rule: bucket_loops.Bucket) -> None:
     """Recompute the stale buckets, except for those that retention has begun to remove from the source."""
+    # Use a copy, to keep the open bucket. It first rounds the stale times to buckets, from `low` to `end`.
     bucket = rule.copied()
     reader = series.reader()
     rule.stale_start = rule.stale_end = 0
@@ -93,6 +95,7 @@ def _refresh(db: Database, series: Series, name: bytes, rule: bucket_loops.Bucke
     for batch in reader.batches(low, end - 1):
         bucket.aggregate(*batch, starts, values)
     results = dict(zip(starts, values, strict=True))
+    # Without a later sample, the last of these buckets is still open, and has no result.
     if bucket.count and (following := reader.at_or_after(end)) is not None:
         start = bucket.start
         results[start] = bucket.close(*following)
@@ -130,12 +133,13 @@ def follow_change(
         is_reopened = open_start < closed_end  # a deletion has moved the last sample to such a bucket
         if bucket.count and bucket.start <= high and low < bucket.end:
             _refill(bucket, reader, bucket.start)
-            if not bucket.count and bucket.start < closed_end:  # it marked where to catch up
+            # A bucket that lags behind tells where to catch up. An empty one cannot, so note the times.
+            if not bucket.count and bucket.start < closed_end:
                 _mark_stale(bucket, bucket.start, previous)
                 _refill(bucket, reader, open_start)
-        if is_in_force and bucket.count and tail.last_time >= bucket.end:
+        if is_in_force and bucket.count and tail.last_time >= bucket.end:  # its bucket lags behind
             _catch_up(db, series, name, bucket)
-        if not bucket.count and high >= open_start:
+        if not bucket.count and high >= open_start:  # the change may have given the open bucket a sample
             _refill(bucket, reader, open_start)
         if not is_in_force:
             if is_reopened:
@@ -149,7 +153,7 @@ def follow_change(
             destination = changed_series(db, name)
             _rewrite(destination, bucket.copied(), reader, low, high)
             if tail.count and is_reopened:
-                destination.timeline.delete(open_start, open_start)
+                destination.timeline.delete(open_start, open_start)  # an open bucket has no result yet
             db.changed(name, None)
 
 
@@ -196,4 +200,5 @@ def open_bucket(db: Database, series: Series) -> Sample | None:
     if source is None or not (bucket := source.rules[series.name]).count:
         return None
     tail = series.timeline.tail
+    # The extra sample must come after all that the destination has stored.
     return None if tail.count and tail.last_time >= bucket.start else (bucket.start, bucket.result())

@@ -45,7 +45,7 @@ class EmptyBuckets:
         if not ends:
             return filled
         step = -1 if query.is_reversed else 1
-        expected, last = (min(ends), max(ends))[::step]
+        expected, last = (min(ends), max(ends))[::step]  # swapped for a reversed query
         for number, start, result in zip(numbers, *buckets, strict=True):
             if number != expected:
                 self._add_gap(reader, query, kind, range(expected, number, step), filled)
@@ -68,6 +68,7 @@ class EmptyBuckets:
         self._left -= len(gap)
         duration, alignment = _grid_of(query)
         edges = range(gap.start * duration + alignment, gap.stop * duration + alignment, gap.step * duration)
+        # With an alignment, the earliest bucket can begin before timestamp 0. It is cut off there.
         starts.extend(edges if min(edges[0], edges[-1]) >= 0 else (max(edge, 0) for edge in edges))
         ends = range(edges.start + duration, edges.stop + duration, edges.step)
         _add_results(reader, query, kind, ends, results)

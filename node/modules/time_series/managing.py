@@ -3,6 +3,7 @@
 A compaction rule is kept at both ends: the source's `rules` has its bucket by the destination's key, and the
 destination names its `source`. Deleting a key leaves the other end as it is, so a rule is *in force* only
 while both exist and name each other (`series.py`). `recount` updates a series' memory.
+An error with `is_conflict` is due to the stored data, and does not stop an AOF's load.
 """
 
 from __future__ import annotations
@@ -126,7 +127,7 @@ def create_for_sample(call: Call, key: bytes, options: Options) -> Series:
             duration,
             b"_%d" % alignment if alignment else b"",
         )
-        if call.db.peek(name) is not None:
+        if call.db.peek(name) is not None:  # an existing key is left alone, and gets no rule
             continue
         labels = (*series.labels, (b"aggregation", aggregator.upper()), (b"time_bucket", b"%d" % duration))
         destination = _new_series(call, name, {"retention": retention, "labels": labels})
@@ -135,7 +136,7 @@ def create_for_sample(call: Call, key: bytes, options: Options) -> Series:
             destination,
             bucket_loops.Bucket(bucket_loops.AGGREGATORS.index(aggregator), duration, alignment),
         )
-        call.db.changed(name, None)
+        call.db.changed(name, None)  # records the new key, without a keyspace event
         call.propagate(
             b"TS.CREATERULE", key, name, b"AGGREGATION", aggregator, b"%d" % duration, b"%d" % alignment
         )
@@ -146,9 +147,9 @@ def create_for_sample(call: Call, key: bytes, options: Options) -> Series:
 def _in_same_slot(key: bytes) -> bytes:
     """Return a prefix for keys in the slot of this key."""
     opening = key.find(b"{")
-    if opening >= 0 and key.find(b"}", opening) > opening + 1:
+    if opening >= 0 and key.find(b"}", opening) > opening + 1:  # it has a hash tag
         return key
-    if not key or b"}" in key:
+    if not key or b"}" in key:  # it cannot serve as a hash tag
         raise CommandError("ERR TSDB: with ts-compaction-policy, this key needs a hash tag")
     return b"{%b}" % key
 

@@ -47,6 +47,7 @@ def _matching(
         raise CommandError("ERR TSDB: SELECTED_LABELS would add too much to the reply")
     allowed = keys if allows is None else filter(allows, keys)
     touch = db.touch
+    # The index may still have a key that has expired. `touch` gives None for that.
     return [(key, series) for key in allowed if type(series := touch(key)) is Series]
 
 
@@ -207,6 +208,7 @@ def _ranges(call: Call, parser: _RangesParser, words: tuple[bytes, ...]) -> Repl
     if grouping and query.aggregation and len(query.aggregation.kinds) > 1:
         raise CommandError("ERR TSDB: GROUPBY is not allowed when multiple aggregators are specified")
 
+    # For a reversed GROUPBY, Redis fills each series' buckets in rising order. `read_for_group` does too.
     read = read_for_group if grouping is not None and query.is_reversed else read_range
 
     def part() -> list[Any]:
@@ -294,6 +296,7 @@ def _by_group(
         if resp == 3:
             metadata = encode_reply({b"reducers": [grouping.reducer]}, resp)
             metadata += encode_reply({b"sources": keys}, resp)
+            # The metadata has the reducer and the sources, so WITHLABELS does not repeat them.
             labels = labels[:1] if shown.has_all else labels
         times = array("Q", b"".join(all_times))
         values = array("d", b"".join(all_values))

@@ -151,6 +151,7 @@ def _end_line(out: bytearray, at: int) -> int:
 
 def _write_sample(out: bytearray, at: int, time: int, value: float, resp: int) -> int:
     """Write an array of the timestamp and the value: a double in RESP3, and a simple string in RESP2."""
+    # BUCKETTIMESTAMP can shift a bucket's time beyond the signed 64 bits of a RESP integer.
     at = _write_header(out, at, b"*2\r\n:", min(time, _MAX_TIMESTAMP))
     out[at] = _COMMA if resp == 3 else _PLUS
     return _end_line(out, _write_value(out, at + 1, value, resp))

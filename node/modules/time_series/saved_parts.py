@@ -63,7 +63,7 @@ def load_chunk(items: Items, is_compressed: bool) -> Loading[chunk_loops.Chunk]:
         first_bits = 0
     data = yield from items.string()
     require(0 < size == len(data) <= 2 * MAX_CHUNK_BYTES and size % 8 == 0, "a chunk has a wrong size")
-    require(count <= 4 * size + 1, "a chunk is too short for its samples")
+    require(count <= 4 * size + 1, "a chunk is too short for its samples")  # each takes 2 bits or more
     times, values = chunk_loops.unpack(
         array("Q", data), is_compressed, count, first_time, double_of(first_bits)
     )
@@ -82,6 +82,7 @@ def saved_rules(rules: dict[bytes, bucket_loops.Bucket]) -> Iterator[tuple[bytes
         yield name, bucket
         if bucket.stale_end:
             length = min(bucket.stale_end - bucket.stale_start, MAX_TIME)
+            # Its alignment is their start, and its duration their length. Any aggregator would do.
             yield STALE_PREFIX + name, bucket_loops.Bucket(1, length, bucket.stale_start)
 
 
@@ -101,7 +102,7 @@ def load_rules(items: Items) -> Loading[dict[bytes, bucket_loops.Bucket]]:
 
 def save_bucket(bucket: bucket_loops.Bucket, version: int) -> Iterator[Item]:
     """Yield a rule's settings, and the state of its open bucket in the layout of its aggregator."""
-    if not bucket.count:
+    if not bucket.count:  # there is no open bucket, so save a clean state
         bucket = bucket_loops.Bucket(bucket.kind, bucket.duration, bucket.alignment)
     count = int(bucket.count)
     yield from (bucket.duration, bucket.alignment, bucket.kind, bucket.start if count else _NO_BUCKET)
@@ -175,6 +176,7 @@ def _load_state(items: Items, bucket: bucket_loops.Bucket) -> Loading[float]:
             numbers = []
             for _ in range(7):
                 numbers.append((yield from items.unsigned()))  # noqa: PERF401
+            # Unused here: the start and end of the bucket, the last time again, and a final 0.
             _, _, bucket.line_start, _, is_first, count, _ = numbers
             bucket.has_previous = not is_first
             return count

@@ -121,7 +121,7 @@ class Series(ModuleValue):
             destination = changed_series(db, name)
             destination.source = new_key
             destination.recount()
-            db.changed_unwatched(name, elements=0)
+            db.changed_unwatched(name, elements=0)  # no event, and no effect on WATCH or save points
         if series.source is None or series.source_series(db) is None:
             series.source = None
         else:
@@ -239,6 +239,7 @@ class Series(ModuleValue):
             last = yield from load_chunk(items, last.is_compressed)
             if last.count:
                 require(not chunks or chunks[-1].last_time < last.first_time, "the chunks are not in order")
+                # A copy has no spare capacity. `bounded` splits a chunk above `MAX_CHUNK_BYTES`.
                 chunks += bounded(last.copied())
         require(chunks or 16 <= last.size <= MAX_CHUNK_BYTES, "a chunk has a wrong size")
         self.timeline = Timeline(chunks or [last])

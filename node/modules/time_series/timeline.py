@@ -69,6 +69,7 @@ class Timeline:
 
     def _replace(self, start: int, end: int, chunks: list[chunk_loops.Chunk]) -> None:
         """Put `chunks` in place of those from `start` to before `end`. A new tail is unshared by a copy."""
+        # The tail may change too. So count it with the others for now, and subtract the new one at the end.
         self.older_bytes += _bytes_of([self.tail, *chunks]) - _bytes_of(self.chunks[start:end])
         self.chunks[start:end] = chunks
         if self.chunks[-1] is not self.tail:
@@ -86,6 +87,7 @@ class Timeline:
 
     def put(self, time: int, value: float, chunk_size: int) -> None:
         """Insert or replace a sample, which is not later than the last one."""
+        # Replacing the last value needs no decoding, unless the tail is due to be split below.
         if time == self.tail.last_time and self.tail.size <= chunk_size * SPLIT_FACTOR:
             self.tail.replace_last(value)
             return

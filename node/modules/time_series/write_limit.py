@@ -76,6 +76,8 @@ def check_destinations(
     call: Call, found: Mapping[bytes, Series], words: Sequence[bytes], has_runs: bool, are_appends: bool
 ) -> None:
     """Like `check_samples`, for what rules write. That can be late even if all samples are in order."""
+    # Only destinations with large chunks are charged. If all samples are appends, a result is late only
+    # where the command also writes to the destination, or where that is ahead of its source.
     rules = [
         (source, bucket, destination)
         for source in found.values()
@@ -161,4 +163,4 @@ def _bucket_work(reader: Reader, bucket: bucket_loops.Bucket, start: int, added:
     """Estimate the work of recomputing the bucket at `start`. `added` has the command's sorted timestamps."""
     end = start + bucket.duration
     samples = reader.count_near(start, end - 1) + bisect_left(added, end) - bisect_left(added, start)
-    return PER_LATE_RULE + min(samples, bucket.duration) // 2
+    return PER_LATE_RULE + min(samples, bucket.duration) // 2  # at most one sample per millisecond

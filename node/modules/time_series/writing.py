@@ -5,6 +5,7 @@ A sample is *late* unless it is after the series' last one, which is in the chun
 `follow_change` update the destinations of compaction rules (`compaction.py`). The `check_` functions refuse a
 write that would stall the node (`write_limit.py`). `LateRuns` lets TS.MADD update a rule for several late
 samples together. A series without a duplicate policy uses the directive's, which a replica may not share.
+An error with `is_conflict` is due to the stored data, and does not stop an AOF's load.
 """
 
 from __future__ import annotations
@@ -85,6 +86,7 @@ def _store(
         return True
     if time < previous and time < series.earliest:
         raise CommandError("ERR TSDB: Timestamp is older than retention", is_conflict=True)
+    # The policy `last` needs the old value only for a NaN, which must not replace a number.
     if (policy != b"last" or math.isnan(value)) and (old := _value_at(series, time)) is not None:
         if (
             math.isnan(old) != math.isnan(value)
@@ -183,7 +185,7 @@ def _add(
     is_rewritten = series is None or timestamp == b"*"
     if series is None:
         series = create_for_sample(call, key, Options("ts.add", words))
-        words = ()
+        words = ()  # a first sample has no duplicate, so ON_DUPLICATE is not read
     elif type(series) is not Series:
         raise CommandError(_NOT_A_SERIES, is_conflict=True)
     at = _position_after(b"ON_DUPLICATE", words)
@@ -221,7 +223,7 @@ def add_many(call: Call, *words: bytes) -> Reply:
     if not are_appends:
         check_samples(call, found, keys, words[1::3], not is_one_by_one)
         runs = None if is_one_by_one else LateRuns(db)
-    if len(keys) > len(found) + FREE_SAMPLES:
+    if len(keys) > len(found) + FREE_SAMPLES:  # one sample for each series, and a few more, are free
         check_destinations(call, found, words, not is_one_by_one, are_appends)
     replies: list[Reply] = []
     for at in range(0, len(words), 3):
@@ -341,6 +343,7 @@ def delete(call: Call, key: bytes, start: bytes, end: bytes) -> Reply:
     low, high = parse_interval(start, end)
     db = call.db
     series = changed_series(db, key)
+    # A rule cannot recompute a bucket that begins before the retention period, as it may lack samples.
     if series.rules and any(
         bucket.start_of(low) < series.earliest for bucket in series.rules_in_force(db).values()
     ):
