@@ -66,6 +66,8 @@ class _Generation:
     """One index of usearch, whose keys number the nodes in the order of their arrival."""
 
     def __init__(self, shape: Shape, size: int) -> None:
+        # usearch takes the larger of `expansion_search` and the wanted count as EF, so with 1 the count
+        # decides. Nodes are never fetched or removed by key, so they need no lookup table.
         self.index: Any = Index(
             ndim=shape.dimensions, metric=shape.metric, dtype=shape.element, connectivity=shape.links,
             expansion_search=1, enable_key_lookups=False,
@@ -311,6 +313,7 @@ class Backlog(KeyIndex):
     types = ()
 
     def __init__(self) -> None:
+        # Weak, so that a deleted key's graph is freed and leaves the backlog by itself.
         self.graphs: WeakKeyDictionary[Graph, None] = WeakKeyDictionary()
 
     def step(self, clock_ns: Callable[[], int], recount: Callable[[bytes], None]) -> bool:

@@ -22,6 +22,7 @@ PACKAGE = "shoal.node.modules.vector_sets"
 
 describe_plug_in(PACKAGE, name="vectorset", version=1)
 lazy_type("vectorset", f"{PACKAGE}.vector_set")
+# Once the node has a vector set, this adds the elements that an HNSW graph lacks, as after a load.
 timer(every_ms=100, for_types=["vectorset"])(lazy(f"{PACKAGE}.vector_set", "extend_graphs"))
 
 

@@ -81,7 +81,7 @@ class Column:
     def __init__(self, numbers: Array | None, values: list[Value] | None = None) -> None:
         self.values = values
         if numbers is not None:
-            self.numbers = numbers
+            self.numbers = numbers  # takes the place of the cached property
 
     @classmethod
     def of(cls, values: list[Value]) -> Column:

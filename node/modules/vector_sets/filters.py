@@ -58,8 +58,8 @@ class _Operator(NamedTuple):
 _OR = _Operator(0, on_truths(np.logical_or))
 _AND = _Operator(1, on_truths(np.logical_and))
 _POWER = _Operator(5, on_numbers(np.power))
-_NOT = _Operator(6, lambda value, same, budget: ~value.truths)
-_PARENTHESIS = _NOT._replace(precedence=-1)
+_NOT = _Operator(6, lambda value, same, budget: ~value.truths)  # it gets its one operand twice
+_PARENTHESIS = _NOT._replace(precedence=-1)  # never applied: it only stops the popping of operators
 _BINARY = {
     b"or": _OR,
     b"||": _OR,

@@ -116,6 +116,7 @@ def random_members(call: Call, key: bytes, *args: bytes) -> Reply:
     if not call.may_answer_with(-count):  # it exceeds the output limit, so the client is disconnected
         return []
     budget = Budget.for_read(call, size=MAX_REPEATED_BYTES, error=_TOO_LARGE)
+    # A long reply is built in steps, from a copy of the names, since the set may change in between.
     if -count > max(len(vectors), _NAMES_PER_STEP) and call.can_wait:
         return call.run_in_steps(_long_sample(call, vectors.names[:], -count, budget))
     names = list(map(vectors.names.__getitem__, _random_rows(call, len(vectors), -count).tolist()))

@@ -68,7 +68,8 @@ class Layout:
     @np.errstate(all="ignore")
     def encode(self, vector: Vector) -> bytes:
         """Return a record without an id or links. If the norm is not finite, the code is all zeros."""
-        norm = np.sqrt((vector * vector).cumsum()[-1]) or np.float32(1)  # in this order on every CPU
+        # Unlike `sum`, `cumsum` adds in the same order on every CPU. A vector of zeros gets the norm 1.
+        norm = np.sqrt((vector * vector).cumsum()[-1]) or np.float32(1)
         unit = vector / norm if math.isfinite(norm) else np.zeros_like(vector)
         largest = np.float32(0)
         if self.quantization is Quantization.bin:
@@ -118,6 +119,7 @@ class Layout:
         """Return a record's vector in the type that `shape` gives the graph: 32-bit floats become 16-bit."""
         code = self.code(record)
         if self.quantization is Quantization.f32:
+            # A loaded vector may have NaNs or huge numbers. This keeps them out of the graph.
             code = np.fmax(np.fmin(code, 1), -1).astype(np.float16)
         return code
 

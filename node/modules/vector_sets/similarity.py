@@ -95,6 +95,7 @@ def _parse_query(vectors: VectorSet, args: Sequence[bytes]) -> tuple[bytes, Sequ
             raise dimension_mismatch(len(vector), vectors.layout.dimensions)
         check_fits_projection(vector, vectors.projection)
         vector = project(vectors.projection, vector)
+    # If REDUCE keeps the dimension, the query is projected, as the elements were.
     elif vectors.projection is not None and len(vector) == vectors.projection.shape[1]:
         vector = project(vectors.projection, vector)
     return vectors.layout.encode(vector), rest
@@ -169,8 +170,8 @@ def _rows_to_test(
             return
         if wanted == graph_limit:
             if visits > graph_limit or max_rows >= len(vectors):
-                break
-            yield range(max_rows - wanted)
+                break  # scan and order all rows
+            yield range(max_rows - wanted)  # any rows, whatever their distance
             return
         wanted = min(8 * wanted, max_rows, graph_limit)
     yield vectors.nearest(query, len(vectors), None)[0]
@@ -188,6 +189,7 @@ def links(call: Call, key: bytes, name: bytes, *options: bytes) -> Reply:
         return None
     own = vectors.rows[name]
     count = vectors.links
+    # Ask for one more, since the element usually finds itself.
     rows, distances = vectors.nearest(vectors.records[own], count + 1, DEFAULT_EFFORT)
     if own in rows:
         del distances[rows.index(own)]

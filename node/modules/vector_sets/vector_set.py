@@ -82,12 +82,12 @@ class VectorSet(ModuleValue):
         row = self.rows.get(name)
         if row is None:
             self._append(name, record)
-            self.graph.append()
+            self.graph.append()  # the graph learns of the row, and `link` inserts its vector
             self.graph.link(len(self) - 1, effort)
             return True
         old = self.records[row]
         self.records[row] = record
-        if self.layout.contents(old) != self.layout.contents(record):
+        if self.layout.contents(old) != self.layout.contents(record):  # the same vector keeps its node
             self.graph.forget(row)
             self.graph.link(row, effort)
         return False
@@ -142,7 +142,7 @@ class VectorSet(ModuleValue):
         step = max(_SCANNED_BYTES // self.layout.record_bytes, 1)
         parts = [
             self.layout.distances(query, self._records_of(rows[start : start + step]))
-            for start in range(0, max(len(rows), 1), step)
+            for start in range(0, max(len(rows), 1), step)  # even no rows give one part
         ]
         distances = parts[0] if len(parts) == 1 else np.concatenate(parts)
         if count < len(rows) // 4:  # selecting a few is quicker than sorting all
@@ -196,6 +196,7 @@ class VectorSet(ModuleValue):
         return len(self) * 2 * LINKS + self.memory_bytes() // 1000
 
     def save(self) -> Iterator[Item]:
+        # Writes go on during a save (`saves_while_changing`), so it works on a snapshot.
         return stored_form.save(self._contents())
 
     @classmethod
@@ -211,7 +212,7 @@ class VectorSet(ModuleValue):
             loaded._append(name, record)
             loaded.set_attributes(len(loaded) - 1, attributes)
             loaded.last_id = max(loaded.last_id, id_)
-        loaded.graph = loaded._new_graph()
+        loaded.graph = loaded._new_graph()  # it is empty, and a timer fills it once the set is stored
         return loaded
 
     def digest(self) -> Iterator[Item]:

@@ -1,6 +1,7 @@
 """VADD, VREM and VSETATTR.
 
 A set's `layout` quantizes a vector into a *record*, whose `tail` begins with the norm (`records.py`).
+An error with `is_conflict` is due to the stored data, and does not stop an AOF's load.
 """
 
 from __future__ import annotations
@@ -48,7 +49,7 @@ def add(call: Call, key: bytes, *args: bytes) -> Reply:
     dimension, quantization and M.
     """
     if not call.is_replaying:
-        require_graphs()
+        require_graphs()  # raises if the library usearch is too old; a replayed set is scanned instead
     reduced_to = bounded(args[1], INVALID_VECTOR) if args[0].upper() == b"REDUCE" else 0
     vector, rest = parse_vector(args[2:] if reduced_to else args)
     if reduced_to > len(vector):
@@ -69,7 +70,7 @@ def add(call: Call, key: bytes, *args: bytes) -> Reply:
     is_new = vectors.put(name, record, options.effort)
     if options.attributes is not None:
         vectors.set_attributes(vectors.rows[name], options.attributes)
-    if existing is None:
+    if existing is None:  # stored only now, so that a refused VADD leaves no empty set
         call.db.set(key, vectors)
     call.db.changed(key, "vadd")
     if len(options.words) < len(rest) - 1:  # CAS was dropped
