@@ -376,6 +376,7 @@ def client_pause(session: ServerSession, timeout: bytes, *mode: bytes) -> Reply:
     merged=Merged.FIRST,
 )
 def client_unpause(session: ServerSession) -> Reply:
+    # A pause for a failover or a shutdown stays, and holds the resumed clients again.
     session.server.pause.operator_until_ms = 0
     session.server.blocked.resume_paused()
     return OK

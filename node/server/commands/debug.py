@@ -149,7 +149,7 @@ def _populate(session: ServerSession, count: bytes, prefix: bytes = b"key", size
 
     Existing keys stay, and `size` cuts or pads the values.
     """
-    check_none_leaving(session.server.gates)
+    check_none_leaving(session.server.gates)  # it could write a key that is being migrated
     length = _positive(size)
     for number in range(_positive(count)):
         key = b"%b:%d" % (prefix, number)
@@ -205,6 +205,7 @@ def _reload(session: ServerSession, *options: bytes) -> Reply:
             )
         )
         return NO_REPLY
+    # This aborts a running save, and with save points also writes the snapshot file.
     session.server.effects.append(ReplaceSnapshot(is_flushed=False))
     keyspace = session.keyspace
     encoder = SnapshotEncoder.rdb(keyspace, {}, for_valkey=False, with_functions=False)

@@ -136,6 +136,7 @@ def migrate(
     moving = tuple([MovingKey(key, database.remaining_ms(key), value) for key, value in existing])
     # A tool may name the target by its address for clients, which this node may be unable to reach.
     target_host, target_port = peer_address_for(session.server.context, slot, target_host, target_port)
+    # `towards` is the slot's target too, but only if it has this address.
     towards = migration_target(session.server.context, slot, target_host, target_port)
     request = MigrateKeys(
         session=session,
@@ -151,6 +152,7 @@ def migrate(
         slot_target=slot_target,
         doubts=b"" if slot_target is None else doubts_for(slot_target, session.server.context, keys),
         tombstones=tombstones,
+        # These tombstones delete only a copy that no client has changed on the target.
         conditional=frozenset(filter(session.server.context.keys_in_doubt.is_conditional, tombstones)),
     )
     if slot_target and tombstones and not is_member_address(session.server.context, target_host, target_port):

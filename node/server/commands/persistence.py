@@ -83,7 +83,7 @@ def bgsave(session: ServerSession, *options: bytes) -> Reply:
 def _cancel_save(session: ServerSession) -> Reply:
     """BGSAVE CANCEL: abort the running background save, or else drop a scheduled one."""
     server = session.server
-    if server.pause.shutdown_until_ms:
+    if server.pause.shutdown_until_ms:  # a shutdown's final save may be the only copy of the data
         raise CommandError("ERR A shutdown is in progress. Use SHUTDOWN ABORT to cancel it.")
     if server.rdb.in_progress_since is not None:
         server.effects.append(CancelSnapshot())

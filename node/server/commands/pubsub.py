@@ -175,6 +175,7 @@ def _stream_reaches_all(session: ServerSession) -> bool:
         # In a single shard, the stream that has brought the message replaces the bus.
         return server.config.cluster_single_shard
     view = server.cluster.view
+    # `serves_any_slot`: this is a single shard (`cluster-single-shard`) with all slots, and none is moving.
     is_leading = server.gates.serves_any_slot and server.is_primary and server.durable is None
     return is_leading and len(view.nodes) == 1 + len(view.myself.replicas)
 

@@ -186,6 +186,7 @@ def role(session: ServerSession) -> Reply:
     if session.is_on_sentinel_port:
         view = known_view(session.server.context)
         name = session.server.config.cluster_sentinel_name
+        # A Sentinel lists its primaries. This node knows one if a single primary owns all slots.
         return [b"sentinel", [name.encode()] if view is not None and sole_owner(view) else []]
     replication = session.server.replication
     primary_link = replication.primary_link

@@ -274,7 +274,7 @@ def script_kill(session: ServerSession) -> Reply:
     runs_on=RunsOn.USUAL_PORT,
 )
 def script_debug(session: ServerSession, mode: bytes) -> Reply:
-    if session.out:
+    if session.out:  # earlier replies are still unsent
         raise CommandError("ERR SCRIPT DEBUG must be called outside a pipeline")
     keyword = mode.lower()
     if keyword == b"yes":

@@ -169,7 +169,7 @@ def client_caching(session: ServerSession, mode: bytes) -> Reply:
         raise CommandError("ERR CLIENT CACHING YES is only valid when tracking is enabled in OPTIN mode.")
     if keyword == b"no" and not tracker.opt_out:
         raise CommandError("ERR CLIENT CACHING NO is only valid when tracking is enabled in OPTOUT mode.")
-    tracker.caching = True
+    tracker.caching = True  # also for NO: it makes the next command an exception to OPTIN or OPTOUT
     return OK
 
 

@@ -131,7 +131,7 @@ def execute(session: ServerSession, *conditions: bytes) -> Reply:
     if changed or (conditions and not _conditions_hold(session, (b"EXEC", *conditions))):
         return NULL_ARRAY
     # A long script is suspended, and the whole transaction with it.
-    if any(entry.script_at for entry, _ in transaction.queued):
+    if any(entry.script_at for entry, _ in transaction.queued):  # EVAL, FCALL or the like
         suspension = session.server.suspension
         suspension.transaction_may_write = bool(transaction.flags_of_any & (Flag.WRITE | Flag.MAY_REPLICATE))
         return suspension.run(session, _run_queued, (session, transaction))
@@ -145,7 +145,7 @@ def _run_queued(given: tuple[ServerSession, Transaction]) -> Reply:
     """
     session, transaction = given
     session.in_exec = True
-    session.time_us = None
+    session.time_us = None  # the first TIME sets it, and later ones in this transaction repeat it
     try:
         return [_run_one(session, entry, argv) for entry, argv in transaction.queued]
     finally:

@@ -118,6 +118,7 @@ def _wait_for_disks(session: ServerSession, here: int, replicas: int, timeout_ms
     offset, position = _end_of_writes(session)
 
     def count() -> tuple[int, int]:
+        # An AOF that was just turned on is not whole until its first rewrite ends.
         is_here = server.aof.is_whole and server.aof.synced >= position
         on_replicas = 0 if server.aof.lacks(position) else server.replication.stream.count_fsynced(offset)
         return int(is_here), on_replicas

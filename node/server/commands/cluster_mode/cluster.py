@@ -66,6 +66,7 @@ def cluster_info_text(server: Server, cluster: ClusterMode) -> bytes:
         text += b"cluster_data_stamp:%d-%d\r\n" % stamp
     if cluster.view.recent_offset and not server.replication.history.offset:
         text += b"cluster_saved_offset:%d\r\n" % cluster.view.recent_offset
+    # These nodes have lost their address to a new node, whose ID is `taken_by`.
     if replaced := [node for node in cluster.view.others() if node.noaddr and node.taken_by]:
         pairs = ",".join(f"{node.id}={node.taken_by}" for node in replaced)
         text += _info_lines({"cluster_replaced_nodes": pairs})
@@ -255,6 +256,7 @@ def _tombstones(session: ServerSession, slot: int) -> list[bytes]:
 
     An unanswered MIGRATE may have left a copy of them on the target, which moving them deletes.
     """
+    # Only database 0 has tombstones.
     return [] if session.db.index else tombstones(session.server.context, slot)
 
 

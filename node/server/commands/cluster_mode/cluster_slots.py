@@ -76,8 +76,9 @@ def cluster_setslot(session: ServerSession, slot: bytes, action: bytes, *rest: b
     else:
         cluster.request(request)
         if isinstance(request, SetSlotImporting) and session.can_wait:
-            session.server.import_replies.hold_setslot(session)
+            session.server.import_replies.hold_setslot(session)  # until the replicas have the mark
     if request.slot not in cluster.view.importing:
+        # During an import, a repeated MIGRATE may replace the keys that it has brought. That ends now.
         session.server.imported_keys.slot_closed(request.slot)
     # An owner gives a slot away only once the new owner has claimed it (`cluster/slot_releases.py`).
     if request.slot in cluster.view.releases and not session.is_replay:

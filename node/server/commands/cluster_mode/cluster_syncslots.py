@@ -108,7 +108,7 @@ def _establish(session: ServerSession, args: tuple[bytes, ...]) -> Reply:
         raise _refusal(str(error), ErrorCode.NOT_READY) from None
     if databases > 1 and (lack := _lack_of_databases(session, databases)):
         reason = f"Target node cannot take database {databases - 1}. {lack}"
-        migrations.fail_import(name, reason)
+        migrations.fail_import(name, reason)  # if this node has asked for the migration, its job ends too
         raise _refusal(f"ERR {reason}", ErrorCode.FAILED)
     source = view.nodes.get(sender)
     if source is None or source.is_myself:

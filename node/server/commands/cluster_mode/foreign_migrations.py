@@ -36,6 +36,7 @@ def set_redis_task(server: Server, text: bytes) -> None:
         task = parse_redis_task(text)
     except ValueError as problem:
         raise CommandError(f"ERR cannot read the record of a slot migration: {problem}") from None
+    # A new record replaces that of any running import. Handoffs with keys left to delete stay.
     handoffs = {each.name: each for each in _handoffs(server) if each.stage is not Stage.ARRIVING}
     if task is not None:
         handoffs[task.name] = task

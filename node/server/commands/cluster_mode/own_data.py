@@ -26,7 +26,7 @@ def own_data(session: ServerSession, *words: bytes) -> Reply:
         return OK
     entry, argv = session.server.table.find_replayed(list(words))
     session.check_replicas_keep_own_data()
-    session.replays_own_data = True
+    session.replays_own_data = True  # the handler then gets this database's data, and not the shared data
     try:
         reply: Reply = entry.handler(session, *argv[entry.skip :])
     finally:

@@ -45,6 +45,7 @@ def plain_link(
     require_member(server.context, session)
     if node_id != cluster_of(session).view.myself.id.encode():
         raise CommandError("TRYAGAIN Another node has taken over this address")
+    # A proxy that hangs keeps its links open, and a pop that waits there would lose an element.
     if session.proxy_id in server.failed_proxies.ids:
         raise CommandError("TRYAGAIN It does not hear this node on the cluster bus")
     if session.restricted:  # or the rules could give it more permissions than it has

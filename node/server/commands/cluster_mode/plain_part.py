@@ -38,10 +38,11 @@ def plain_part(session: ServerSession, *argv: bytes) -> Reply:
             for port in server.plain_ports:
                 if (body := port.forwarding.scripts.find(arguments[0].lower())) is not None:
                     return body
-        case "SCRIPT|FLUSH":
+        case "SCRIPT|FLUSH":  # the proxy must forget its scripts, or it would load them again
             for port in server.plain_ports:
                 port.forwarding.scripts.flush(port.forwarding.pool.upstreams)
-            if session.has_slots or server.gates.is_script_suspended:  # a primary gets the command itself
+            # A primary gets the command itself afterwards. And a running script needs its Lua state.
+            if session.has_slots or server.gates.is_script_suspended:
                 return OK
         case "PUBSUB|NUMPAT":  # the names, so that the proxy can count each pattern once
             return list(server.pubsub.patterns)

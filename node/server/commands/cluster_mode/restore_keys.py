@@ -78,7 +78,7 @@ def _restore(session: ServerSession, args: tuple[bytes, ...], decoded: dict[byte
     # This node owns the slot, and the arriving key may be the old copy that its own unanswered MIGRATE left.
     if not arriving.replace and may_be_outdated(session.server.context, slot, values):
         raise CommandError(BUSY_KEY)
-    require_room(session, values, sum(map(len, args)))
+    require_room(session, values, sum(map(len, args)))  # a small payload may expand far beyond `maxmemory`
     for key in existing:
         database.delete(key)
     for key, value in values.items():
@@ -87,7 +87,7 @@ def _restore(session: ServerSession, args: tuple[bytes, ...], decoded: dict[byte
         database.set_expiry(key, min(session.now_ms + ttl_ms, INT64_MAX))
     for key in values:
         database.changed(key, "restore")
-    arrivals.record(slot, values)
+    arrivals.record(slot, values)  # so that they may come again, if the sender misses the reply
     if session.server.propagation.is_wanted:
         _propagate(session, values, _bodies(args))
     return OK
@@ -96,6 +96,7 @@ def _restore(session: ServerSession, args: tuple[bytes, ...], decoded: dict[byte
 def _propagate(session: ServerSession, values: dict[bytes, Value], bodies: dict[bytes, bytes]) -> None:
     """Propagate each key as a RESTORE, or as plain commands if a reader might not know its encoding."""
     for key, value in values.items():
+        # Redis and Valkey each read only their own encoding of a hash with expiring fields.
         if session.keyspace.restores_as_commands and has_deadlines(value):
             for argv in restoring(key, value, session.db.expiry(key)):
                 session.propagate(*argv)

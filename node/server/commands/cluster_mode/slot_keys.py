@@ -58,6 +58,7 @@ def trimslots(session: ServerSession, *args: bytes) -> Reply:
     ends_ns = session.clock_ns() + SLICE_NS
     for _ in _trim(session, slots):
         if session.can_wait and session.clock_ns() > ends_ns:
+            # A pause that is already over: the client's command is retried in the next turn.
             again = Blocked(BlockReason.PAUSE, session.steady_ms, [b"TRIMSLOTS", *args])
             session.server.blocked.block(session, again)
             return NO_REPLY
@@ -89,6 +90,7 @@ def _refuse_any(slots: int, error: str) -> None:
 def _trim(session: ServerSession, slots: int) -> Iterator[None]:
     """Delete and propagate the keys that belong to these slots. Yields after each batch."""
     for database in session.keyspace.moving_with(slots):
+        # These are `slots`, or all slots in a database with a home slot. `next_slot` skips empty ones.
         for first, last in ranges_of(database.filed_under(slots)):
             while (slot := database.store.next_slot(first)) is not None and slot <= last:
                 _record(session, database.index, database.drop_from_slot(slot, KEYS_PER_DEL))

@@ -164,7 +164,7 @@ def _listeners(bind: tuple[str, ...], port: int, unixsocket: str, tls_port: int)
 def _shutdown(server: Server) -> str:
     """The time that a pending shutdown will still wait for replicas."""
     until_ms = server.pause.shutdown_until_ms
-    if not 0 < until_ms < UNTIL_IT_ENDS:
+    if not 0 < until_ms < UNTIL_IT_ENDS:  # no shutdown, or its wait for the replicas is over
         return ""
     return f"shutdown_in_milliseconds:{max(until_ms - server.keyspace.steady_ms, 0)}\r\n"
 
@@ -193,6 +193,7 @@ def _clients(server: Server, *, as_standalone: bool = False) -> str:
     blocked = len(server.blocked)
     if as_standalone:
         connected = sum([not session.is_of_node for session in server.sessions.values()])
+        # These clients of the proxy only wait for the replies to their earlier commands.
         blocked -= len(server.blocked.by_reason(BlockReason.FORWARDED))
     return (
         f"connected_clients:{connected}\r\n"
@@ -244,6 +245,7 @@ def _memory(server: Server) -> str:
     resident = host.resident_bytes()
     system_memory = host.facts().system_memory_bytes
     client_bytes = memory.client_bytes()
+    # Eviction ignores these. Jobs hold buffers and copies for replicas, the AOF, snapshots and the bus.
     uncounted = client_bytes + memory.job_bytes()
     used = memory.used_bytes(uncounted)
     peak = memory.peak_bytes
