@@ -111,6 +111,7 @@ class Config(
     if not TYPE_CHECKING:  # or mypy would accept any name
 
         def __setattr__(self, name, value):
+            """Store a value and call the hooks of `on_any_change`, which keep derived state current."""
             object.__setattr__(self, name, value)
             for hook in self._watchers:
                 hook()

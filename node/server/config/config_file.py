@@ -112,7 +112,7 @@ class ConfigReader:
             self.config.plug_in_lines.append((line, self.place))
         elif name == "loadmodule" and values:
             self._load_module(values[0], values[1:])
-        elif name.startswith(REDIS_8_PREFIXES):
+        elif name.startswith(REDIS_8_PREFIXES):  # a setting of Redis 8's modules that Shoal's do not have
             self.config.skipped_settings.append(name)
         elif name in _UNSUPPORTED:
             raise DirectiveError(_UNSUPPORTED[name])
@@ -151,7 +151,7 @@ class ConfigReader:
 def read_plug_in_lines(config: Config) -> None:
     """Set the directives of plug-ins, once these have declared them. Raises ConfigFileError."""
     for directive in DIRECTIVES.values():
-        vars(config).setdefault(directive.attribute, directive.default)
+        vars(config).setdefault(directive.attribute, directive.default)  # `config` is older than the plug-ins
     reader = ConfigReader(config, lambda pattern: [])
     for line, place in config.plug_in_lines:
         try:
@@ -182,6 +182,7 @@ def check_combinations(config: Config) -> None:
 
 
 def check_plain_ports(config: Config) -> None:
+    """Raise DirectiveError if a standalone node has a plain port, the proxy for non-cluster clients."""
     if (config.cluster_plain_port or config.cluster_plain_tls_port) and not config.cluster_enabled:
         raise DirectiveError("a plain port needs cluster-enabled yes")
 
