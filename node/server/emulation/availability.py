@@ -52,7 +52,7 @@ EVERYWHERE = Availability((0, 0), (0, 0))
 @cache
 def availability(since: str | None, origin: Origin) -> Availability:
     """Combine the declared facts about an argument, a form or a command."""
-    if origin.only_in == "shoal":
+    if origin.only_in == "shoal":  # Shoal's own commands work under any emulation
         return EVERYWHERE
     if origin.only_in == "valkey":
         return Availability(None, series_of(origin.valkey or since or ""))
@@ -61,6 +61,7 @@ def availability(since: str | None, origin: Origin) -> Availability:
         return Availability(redis, None, series_of(origin.removed_in))
     if origin.valkey:
         return Availability(redis, series_of(origin.valkey))
+    # Valkey has inherited all that Redis had at the fork, and nothing later unless `origin` says so.
     return Availability(redis, _FORK if redis <= _FORK else None)
 
 

@@ -115,7 +115,7 @@ class Emulation:
         container, _, subcommand = spec.name.partition("|")
         is_known = not subcommand or self.has(self._declared[container.lower().encode()])
         max_args = self._profile(spec).max_args
-        if is_known and subcommand and not self._looks_up_subcommands:
+        if is_known and subcommand and not self._looks_up_subcommands:  # `check_options` judges it
             return
         if max_args is None:
             self._report(spec, "", availability_of(spec), attempt)
@@ -123,14 +123,14 @@ class Emulation:
                 raise CommandError(errors.unknown_in_script(self.release))
             unknown = errors.unknown_subcommand if subcommand and is_known else errors.unknown_command
             raise CommandError(unknown(self.release, attempt.argv))
-        if max_args < len(attempt.argv) <= spec.max_args:
+        if max_args < len(attempt.argv) <= spec.max_args:  # only newer options allow so many words
             if missing := self._find_missing(spec, attempt):
                 self._report(spec, missing.description, missing.needs, attempt)
             raise CommandError(errors.wrong_arity(self.release, spec, attempt.is_in_script))
 
     def check_options(self, spec: CommandSpec, attempt: Attempt) -> None:
         """Raise CommandError if the release's handler would reject a command that has passed `check_name`."""
-        if not self.has(spec):
+        if not self.has(spec):  # a subcommand, which Redis 6 leaves to the container's handler
             self._report(spec, "", availability_of(spec), attempt)
             raise CommandError(errors.unknown_subcommand(self.release, attempt.argv))
         if missing := self._find_missing(spec, attempt):
@@ -204,6 +204,7 @@ class Emulation:
         The commands in `_HANDSHAKE` are not reported.
         """
         feature = f"{spec.name.replace('|', ' ')} {option}".rstrip()
+        # Later reports name the client's library, although the session has not stored it.
         if feature == "CLIENT SETINFO" and self.on_refusal is not None:
             self._clients.note_refused_setinfo(attempt.client, attempt.argv)
         if feature in _HANDSHAKE:
