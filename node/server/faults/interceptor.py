@@ -39,6 +39,11 @@ class Faults:
     def __init__(
         self, server: Server, count_match: Callable[[str], int], is_own: Callable[[Session], bool]
     ) -> None:
+        """Start without faults or a recording, until `change` sets some.
+
+        `count_match` counts a match of the fault with a given path, and returns the total on all nodes.
+        `is_own` tells whether a node or the owner has opened a connection, and not the application.
+        """
         self._server = server
         self._count_match = count_match
         self._state = FaultState(server, is_own)
@@ -67,6 +72,7 @@ class Faults:
             if client.delay is not None and client.delay[0] not in faults:
                 self._end_delay(sessions[number], client, is_reset=is_reset)
         self._run_pending_work()
+        # Without an interceptor, commands skip this class. Work that a script has delayed still needs it.
         is_needed = faults or record or state.rollbacks or state.cleanups
         self._server.gates.interceptor = self if is_needed else None
 
@@ -114,9 +120,11 @@ class Faults:
         if not self._is_doomed(command):
             exposed_to = [name for name, kind in KINDS.items() if kind.is_exposed(state, command)]
             matching = [fault for fault in self._faults if _matches(fault, command, exposed_to)]
+        # These faults ask for a delivery that only the reply can show.
         at_reply = [fault for fault in matching if fault.delivery not in ("", presumed_delivery(command))]
         matching = [fault for fault in matching if fault not in at_reply]
         lasting = self._lasting_fault(command, exposed_to)
+        # A proxy may still owe replies to earlier commands, which the fault must not affect.
         if (matching or lasting) and hold_for_earlier_replies(session, argv):
             return True
         client.last = argv
@@ -124,7 +132,7 @@ class Faults:
         fault = lasting or next(filter(self._fires, matching), None)
         client.unanswered = None
         if self._record is not None:
-            if command.writes and not session.is_on_plain_port:
+            if command.writes and not session.is_on_plain_port:  # a proxy does not parse the reply
                 client.unanswered = command
             client.faults_at_reply = () if fault else at_reply
             client.called.clear()

@@ -76,6 +76,7 @@ def _close(state: FaultState, fault: Fault, command: Command) -> bool:
     """
     if state.outage is not None and state.outage.fault == fault:
         state.outage.retries_left -= 1
+    # An EXPIRE that only renews a TTL can lose nothing, and an outage costs seconds of backoff.
     elif command.name in fault.outage_for and not _has_volatile_key(state, command):
         state.outage = Outage(fault, command.argv, _OUTAGE_RETRIES)
     command.session.close_after_reply()
@@ -101,7 +102,7 @@ def _lose_reply(state: FaultState, fault: Fault, command: Command) -> bool:
 
     session.reply_mode = ReplyMode.OFF
     session.divert = close
-    session.pending.append([b"QUIT"])
+    session.pending.append([b"QUIT"])  # it calls `close`, in case the client sends nothing more
     state.server.context.run_later(session)
     return False
 
@@ -152,7 +153,7 @@ def _flush_scripts(state: FaultState, fault: Fault, command: Command) -> bool:
     def reload() -> None:
         for body, script in flushed.by_body.items():
             loaded = scripts.load(body)
-            if script.name not in flushed.from_eval:
+            if script.name not in flushed.from_eval:  # it came by SCRIPT LOAD, so it must not be evicted
                 scripts.cache.keep(loaded)
 
     scripts.flush()
@@ -181,7 +182,7 @@ def _expire_keys(state: FaultState, fault: Fault, command: Command) -> bool:
     for key in _volatile_keys(command):
         database.set_expiry(key, database.keyspace.now_ms - 1)
         database.peek(key)  # deletes it, with the usual events
-    state.server.propagation.propagate_each()
+    state.server.propagation.propagate_each()  # the deletions reach the replicas and the AOF first
     return False
 
 

@@ -117,7 +117,7 @@ class FaultState:
 
     def client_of(self, session: Session) -> Client | None:
         """Return the state of a connection, or None if it is not the application's."""
-        if session.is_of_node or not session.takes_replies:
+        if session.is_of_node or not session.takes_replies:  # the latter is a replay or a plug-in's timer
             return None
         if session.id not in self.clients:
             self.clients[session.id] = Client(self.is_own(session))
