@@ -82,7 +82,7 @@ class AofWriter:
             self._database = database
             encoded = encode_command((b"SELECT", b"%d" % database)) + encoded
         self._parts.append(encoded)
-        self.held_bytes += len(encoded) + PART_BYTES
+        self.held_bytes += len(encoded) + PART_BYTES  # with the overhead of a `bytes` in a list
         return len(encoded)
 
 

@@ -32,7 +32,7 @@ def encode_key(key: bytes, value: Value, expiry_ms: int | None) -> bytes:
 
 def encode_key_in_chunks(key: bytes, value: Value, expiry_ms: int | None) -> Iterator[bytes] | None:
     """Like `encode_key`, for a value that stays unchanged meanwhile. None if its type has only RESTORE."""
-    if IS_COMPILED and compiled.is_plain_container(value):
+    if IS_COMPILED and compiled.is_plain_container(value):  # of a common type, and with short elements
         expiry = with_expiry(iter(()), key, expiry_ms)
         return chain(compiled.container_chunks(key, value, CHUNK_BYTES), map(encode_command, expiry))
     codec = codec_of(value)

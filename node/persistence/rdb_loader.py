@@ -72,6 +72,7 @@ class RdbLoader:
             elif type(event) is OwnData:
                 self._database(event.database).add_own_data(event.data)
             elif isinstance(event, ModuleData):
+                # Data that belongs to no key or database. `left_out` names what its module could not read.
                 self.warnings += [f"{_SKIPPING} {event.type_name} {part}" for part in event.left_out]
                 self._keyspace.set_module_data(self._keyspace.module_data | {type(event): event})
 

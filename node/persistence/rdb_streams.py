@@ -193,7 +193,7 @@ def _read_stream(kind: int) -> Reading:
         if name in stream.groups:
             raise RdbError("a stream has two groups of one name")
         last_id = yield _two_lengths
-        if kind == rdb.STREAM:
+        if kind == rdb.STREAM:  # version 1 has no count of read entries, so derive it if possible
             read = stream.count_added_until(last_id)
         else:
             read = yield _int64
@@ -218,6 +218,7 @@ def _read_producers(stream: Stream) -> Generator[Primitive, Any, None]:
             producers.record(name, (yield RdbSource.string), (yield _two_lengths))
     producers.added = yield _int64
     producers.duplicates = yield _int64
+    # A stream that has never used the feature gets no such state. Its limits then follow the directives.
     if producers.tracked or producers.added or producers.duplicates or (duration, max_size) != DEFAULT_LIMITS:
         stream.producers = producers
 

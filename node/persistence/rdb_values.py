@@ -82,6 +82,7 @@ class ValueReader:
         if kind in _EXPIRING_LISTPACKS:
             return _expiring_hash(_absolute_expiries(listpack(source.string())))
         if self._remaining < 0:
+            # The field and the value of a plain hash are read as two elements.
             self._remaining = source.length() * (2 if kind == rdb.HASH else 1)
         read_element = _ELEMENTS[kind]
         items = self._items

@@ -95,7 +95,7 @@ class RdbWriter:
         when = AFTER_KEYS if data.follows_keys else BEFORE_KEYS
         parts = self._after_keys if data.follows_keys else self._parts
         encoded = encode_saved(data, self._dialect.string, first=(when,))
-        if data.is_optional:
+        if data.is_optional:  # Redis skips an unknown auxiliary field, but refuses an unknown module's data
             parts += (_AUX, encode_string(rdb.OPTIONAL_DATA), encode_string(b"".join(encoded)))
         else:
             parts += (_MODULE_AUX, *encoded)
@@ -183,7 +183,7 @@ class RdbWriter:
         """Buffer whole entries. They are deferred while another key is being written in pieces."""
         if self._deferred is None:
             self._parts.append(entries)
-            self._ready_bytes += len(entries) + PART_BYTES
+            self._ready_bytes += len(entries) + PART_BYTES  # with the overhead of a `bytes` in a list
         else:
             self._deferred.append(entries)
             self._deferred_bytes += len(entries) + PART_BYTES
@@ -248,6 +248,7 @@ def needs_redis_8_8(keyspace: Keyspace) -> bool:
 
 def has_newer_types(keyspace: Keyspace) -> bool:
     """Whether any value has a type that came with Redis 8.8."""
+    # A `NewerKeys` index lists the keys of one such type, so no scan is needed.
     indexes = (index for database in keyspace.databases for index in database.indexes.by_factory.values())
     return any(isinstance(index, NewerKeys) and index.has_keys for index in indexes)
 

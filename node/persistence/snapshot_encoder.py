@@ -109,7 +109,7 @@ class SnapshotEncoder:
         """Return about `budget` more bytes, plus the keys that were written early since the last step."""
         if self.done:
             return b""
-        if not self._iterator.step(budget):
+        if not self._iterator.step(budget):  # keys remain
             return self._writer.take()
         self._writer.end()
         return self._writer.take() + self._end_mark

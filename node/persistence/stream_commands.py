@@ -131,6 +131,7 @@ def _producers(key: bytes, stream: Stream) -> Iterator[Command]:
     producers = stream.producers
     if producers is None or not producers.tracked:
         return
+    # Set the limits first. A RESTORE may have dropped default ones, and the target's own could differ.
     limits = b"IDMP-DURATION", b"%d" % producers.duration, b"IDMP-MAXSIZE", b"%d" % producers.max_size
     yield b"XCFGSET", key, *limits
     for name, producer in producers.by_name.pairs():
