@@ -74,6 +74,7 @@ def to_lua(reply: Reply, resp: int, table: ToTable) -> Any:
         return b"*", True, table(list(reply))  # type: ignore[arg-type]
     if resp == 2 and kind is BulkPairs:
         return b"*", True, table(reply)  # type: ignore[arg-type]
+    # NO_REPLY encodes to nothing, and counts as a null.
     return encoded_to_lua(encode(reply, resp) or encode(None, resp), table)
 
 
@@ -95,7 +96,7 @@ def _flatten(data: bytes, at: int, marks: list[str], values: list[Any]) -> int:
     kind = data[at : at + 1]
     line = data[at + 1 : end]
     at = end + 2
-    if line == b"-1" and kind in b"$*":
+    if line == b"-1" and kind in b"$*":  # a null of RESP2 is false in Lua
         marks.append("v")
         values.append(False)
     elif kind == b"$":
@@ -184,5 +185,5 @@ def script_error(text: bytes, *, counted: bool) -> CommandError:
     """Return an error that a script has made or passed on. `counted` means that the statistics have it."""
     error = CommandError(text)
     error.counted = counted
-    error.is_from_script = True
+    error.is_from_script = True  # its code may be invented, so the server must not rely on it
     return error

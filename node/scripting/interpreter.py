@@ -165,6 +165,7 @@ class Interpreter:
         self.new_table = self._lua.table_from
         host = self.new_table(
             {
+                # A compiled node has a binary Lua module, which runs commands through the bridge.
                 b"native_path": library.path_for(lua51) if IS_COMPILED else None,
                 b"bridge_address": caller.bridge and caller.bridge.address,
                 b"bridge": caller.bridge,  # it must live as long as the Lua state
@@ -202,7 +203,7 @@ class Interpreter:
         self._accept: Accept = lambda function: None
         files = self.new_table({name.encode(): self._load(name) for name in FILES})
         *entry_points, self.has_bridge = self._load("sandbox")(host, files)
-        self._compile, self._load_library, self._set_debugging = entry_points
+        self._compile, self._load_library, self._set_debugging = entry_points  # functions in Lua
         if caller.bridge is not None and not self.has_bridge:
             caller.log(_LOG_WARNING, NO_BRIDGE)
 
