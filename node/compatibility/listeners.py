@@ -21,7 +21,7 @@ class Listener(KeyObserver):
     @classmethod
     def replace(cls, keyspace: Keyspace, call: Callable[..., None] | None) -> None:
         """Replace the keyspace's listener of this class with one for `call`, or remove it for None."""
-        for observer in list(keyspace.observers.of[Change.WRITTEN]):
+        for observer in list(keyspace.observers.of[Change.WRITTEN]):  # every listener observes writes
             if type(observer) is cls:
                 keyspace.observers.discard(observer)
         if call is not None:

@@ -93,6 +93,7 @@ class OldKeyspace(Keyspace):
     @property
     def has_listeners(self) -> bool:
         """Whether a command that counts its change itself must call `announce`."""
+        # It must if an observer watches writes, or if a database has an index, such as a search index.
         return bool(self.observers.writes) or any(database.indexes.filters for database in self.databases)
 
     @property

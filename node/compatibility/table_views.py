@@ -69,7 +69,7 @@ class AccessView(_View[int]):
         store = self._database.store
         settings = self._database.keyspace.lfu_settings
         before_ms, frequency = store.last_access(key) or (steady_ms, NEW)
-        if settings is not None:
+        if settings is not None:  # under LFU, the counter decays for the idle time, and counts this access
             frequency = settings.increased(settings.decayed(frequency, steady_ms - before_ms))
         store.set_last_access(key, steady_ms, frequency)
 
