@@ -118,6 +118,7 @@ class PlainClient(ClientPipeline):
         if self.caching or self.session.reply_mode is not ReplyMode.ON or self.changed_session_state():
             return
         upstreams = self.upstreams
+        # Blocking commands stay in Python under tracking, and after EOF, which shortens their timeout.
         may_block = upstreams.tracking is None and not self._eof.is_at_eof
         self.fast_path_upstreams = cast(_ByNode, upstreams.default.by_node)
         self.fast_path_blocking_upstreams = cast(_ByNode, upstreams.dedicated.by_node) if may_block else None
@@ -447,6 +448,7 @@ class PlainClient(ClientPipeline):
 
     def _is_ready_for_replies(self) -> bool:
         """Whether the client still reads. If not, this disconnects it or schedules `retry` again."""
+        # After EOF, wait a moment: a client that has gone answers its last reply with a TCP reset.
         if self._eof.has_got_reply(self) and self._eof.awaits_reset(self.retry):
             return False
         if self.end_if_abandoned():
@@ -550,6 +552,7 @@ class PlainClient(ClientPipeline):
 
     def end(self) -> None:
         """Release the client's requests and upstreams, once its connection is closed."""
+        # With `at-least-once-pops`, a primary pushes back the elements of pops that are not acknowledged.
         has_received_pops = self.has_received_all or self.session.unreceived_pops is None
         acknowledges_pops = has_received_pops and not self.requests
         self._drop_requests()

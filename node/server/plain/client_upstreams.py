@@ -48,7 +48,7 @@ class ClientUpstreams:
         # An orderly close tells the primaries that the client has received all its popped elements.
         self.close_dedicated(acknowledges_pops=session.unreceived_pops is None)
         self.dedicated = UpstreamSet(session_state)
-        self.dedicated.on_push = lambda upstream, data: session.send_bytes(data)
+        self.dedicated.on_push = lambda upstream, data: session.send_bytes(data)  # tracking's invalidations
         self.default = self._forwarding.pool.shared(session_state)
 
     def close_dedicated(self, *, acknowledges_pops: bool) -> None:

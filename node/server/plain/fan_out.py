@@ -140,7 +140,7 @@ class FanOut:
         client.add(placeholder)
         client.in_flight += 1
         self._waiting.append((placeholder, callback))
-        if len(self._waiting) == 1:
+        if len(self._waiting) == 1:  # further clients share the fan-out that the first has started
             self._poll()
 
     @property

@@ -60,14 +60,14 @@ class Forwarding:
         members = [(node, node.is_primary, node.is_failing, node.ip) for node in nodes]
         if members != self._members:
             self._members = members
-            self.pool.follow_cluster()
+            self.pool.follow_cluster()  # closes the upstreams to failed, removed or moved nodes
         was_single_shard = self.routes.is_single_shard
         has_new_routes = self.routes.update()
         if self.routes.is_single_shard != was_single_shard:
-            self.disable_fast_path()
+            self.disable_fast_path()  # database 0 has become sharded or unsharded, so it is routed otherwise
         if has_new_routes:
             self._routes_changed()
-        self.pool.sweep()
+        self.pool.sweep()  # closes idle upstreams
 
     def disable_fast_path(self) -> None:
         """Make Python check each client's next command, instead of the compiled fast path."""

@@ -61,6 +61,7 @@ class NodeCommands:
         Loading a script is best-effort, because the proxy loads it on demand anyway.
         """
         self._forwarding.scripts.note(entry.spec.name, argv)
+        # A command such as SCRIPT KILL must not wait behind other clients, and must reach every primary.
         needs_dedicated = command_traits.needs_dedicated_upstream(entry)
         upstreams = client.upstreams.dedicated if needs_dedicated else client.upstreams.default
         is_best_effort = entry.spec.group == "scripting" and upstreams is client.upstreams.default

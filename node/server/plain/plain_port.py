@@ -80,6 +80,7 @@ class PlainPort:
         self.node_commands = NodeCommands(self.forwarding, runner)
         self._info = ClusterInfo(self.node_commands.upstreams[2])
         self._handlers: dict[CommandEntry, _Handler] = {}
+        # When a further check begins to apply, as under MONITOR, compiled forwarding must not skip it.
         context.gates.on_proxy_gate_closed = self.forwarding.disable_fast_path
 
     def admit(self, session: Session) -> None:
@@ -143,7 +144,7 @@ class PlainPort:
             self._dispatcher.execute_here(client.session, argv)  # reports the error
             return
         try:
-            self._dispatcher.table.find(argv)
+            self._dispatcher.table.find(argv)  # only to check the arity
         except CommandError as error:
             self._refuse(client, None, argv, error)
             return
@@ -192,6 +193,7 @@ class PlainPort:
         if session.transaction is not None and name not in RUN_INSIDE_MULTI:
             self._queue(client, entry, argv)
         else:
+            # The runner itself shows MONITOR clients what runs here.
             if self._monitors.sessions and self._handlers[entry] not in (self._run_here, _refuse_always):
                 self._show_to_monitors(session, entry, argv)
             self._handlers[entry](client, entry, argv)

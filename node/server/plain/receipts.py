@@ -39,7 +39,7 @@ class Receipts:
         if upstream is not None:
             self._open.append(upstream)
             self._open_on[upstream] += 1
-            self._session.await_receipt(len(self._open))
+            self._session.await_receipt(len(self._open))  # so the client's next input leads to `received`
         self._send()
 
     def received(self, count: int) -> None:

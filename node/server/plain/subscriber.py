@@ -126,7 +126,7 @@ class Subscriber:
         names = names or [name for its_kind, name in self._sources if its_kind is kind]
         for name in names:
             self._remote.remove((kind, name))
-        if kind is Kind.SHARD:
+        if kind is Kind.SHARD:  # SPUBLISH counts the client on the other shards too, so wait for them
             self._remote.when_confirmed(lambda: self._unsubscribe(kind, names))
         else:
             self._unsubscribe(kind, names)
@@ -268,6 +268,7 @@ class Subscriber:
             return
         reaches_all_nodes = kind is Kind.PATTERN and not merges.text(rest[0]).startswith(EVENT_CHANNELS)
         sources = self._sources.get((kind, name))
+        # Leave out what the main subscription also gets, or the client would receive it twice.
         if sources is not None and sources.upstreams[0].node is not upstream.node and not reaches_all_nodes:
             self._pushed(sources.upstreams[0], data)
 

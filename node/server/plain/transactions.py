@@ -70,6 +70,7 @@ def execute(client: PlainClient, entry: CommandEntry, argv: Arguments) -> None:
     transaction = session.transaction
     has_changed = session.watched_changed
     if transaction is None:
+        # Arguments that are no conditions, such as IFEQ, get the error of a server whose EXEC takes none.
         if len(argv) > 1 and not condition_keys(argv):
             session.unwatch()
             unwatch(client)

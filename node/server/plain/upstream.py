@@ -100,7 +100,7 @@ class UpstreamSession(Session):
         super().__init__(context.keyspace, context.rng, context.encoding_limits, default_user)
         self.id = context.new_session_id()
         self.authenticated = True
-        self.skips_confirmation = True
+        self.skips_confirmation = True  # durable mode holds replies, but this session's output is requests
         self.parser.restrict(False)
 
     def send_bytes(self, data: bytes) -> None:

@@ -73,7 +73,7 @@ class UpstreamPool:
     def unblock(self, upstream: Upstream) -> None:
         """Ask a primary to end the blocking command on `upstream` with an error. The request may get lost.
 
-        This runs when the blocked client has hung up or its user has changed. It needs an upstream with all
+        This runs at the client's EOF, a change of its user, or SHUTDOWN. It needs an upstream with all
         permissions, and takes all such that are open, so that it gets ahead of the next push on any of them.
         """
         all_rules = _UNRESTRICTED.user[1:]
