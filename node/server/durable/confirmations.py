@@ -124,7 +124,7 @@ class Confirmations(Tally):
         """
         stream = self._stream
         last = self._stream.marker
-        if stream.history.backlog is None:
+        if stream.history.backlog is None:  # earlier writes have advanced no offset, so take a new ID
             stream.restart_history()
             stream.keep_backlog()
         self._replication.psync_server.disconnect_other_terms(term)

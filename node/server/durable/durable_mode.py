@@ -72,6 +72,7 @@ class DurableMode:
         self._last_confirmed_ms = 0
         context.gates.is_durable = True
         for session in context.sessions.values():
+            # Hold the replies of the commands under way. Those of the proxy are held by their primaries.
             is_running = session.blocked is not None or session.in_exec
             session.skips_confirmation = session.is_on_plain_port or not is_running
         self._follow_role()
@@ -181,8 +182,10 @@ class DurableMode:
         confirmations.send_marker(state)
         is_unused = confirmations.confirm_if_unused(state)
         is_troubled = gates.durability_problem or gates.cannot_confirm or state.leading is None
+        # While all is well, one review in each millisecond is enough.
         if is_troubled or context.keyspace.steady_ms != self._reviewed_ms:
             self._reviewed_ms = context.keyspace.steady_ms
+            # The cluster's voters record this marker, and then let no node that lacks it lead the shard.
             if (marker := confirmations.marker_for_fencing(state)) is not None:
                 self._cluster.step(MarkerCopied(marker))
             if not self._cluster.save_error:  # after a restart, we must know every member
@@ -237,6 +240,7 @@ class DurableMode:
             if problem != gates.durability_problem:
                 self._report(problem)
             self._set_gates(problem, lacks_replicas=lacks_replicas, cannot_confirm=cannot_confirm)
+        # This primary has been cut off for so long that it acts as if it had been demoted.
         if problem and self._cluster.outage.seems_replaced:
             self._disconnect_waiting_clients()
         elif self.held.clients and now_ms >= self._cleaned_up_ms + CLEAN_UP_MS:
@@ -301,7 +305,7 @@ class DurableMode:
         for session in self._context.sessions.values():
             session.skips_confirmation = False
         if self._replication.primary_link is not None:
-            self._replication.primary_link.keep_promise()
+            self._replication.primary_link.keep_promise()  # reconnects, because its handshake named a term
         self._open_gates()
 
     def _open_gates(self) -> None:
