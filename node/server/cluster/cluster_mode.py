@@ -219,7 +219,7 @@ class ClusterMode:
 
     def _attach(self) -> None:
         """Let the parts that were created earlier reach the machine, and set the flags for commands."""
-        self._replication.psync_server.tell_cluster = self.step
+        self._replication.psync_server.tell_cluster = self.step  # a PSYNC may show that a replica is ahead
         self._context.cluster = self.machine
         self.update_gates()
 
@@ -239,7 +239,7 @@ class ClusterMode:
         A replica that resumes from its snapshot also takes the snapshot's open slots. Those in nodes.conf may
         be older, and the replication stream will not repeat the difference. A primary propagates it instead.
         """
-        self._replication.lost_writes.restore_report()
+        self._replication.lost_writes.restore_report()  # so that INFO still shows the last discarded writes
         if self._replication.loaded_open_slots is not None:
             self.open_slots_copied(self._replication.loaded_open_slots)
         databases = self._context.keyspace.databases
@@ -268,7 +268,7 @@ class ClusterMode:
 
     def _tick(self, event: Tick) -> None:
         """Report the server's state, pass the tick to the machine, and run our own periodic work."""
-        # Before the step, so that nodes.conf has a new id first.
+        # Note the data's shard ID in the AOF. This precedes the step, so that nodes.conf has a new ID first.
         self._replication.provenance.record_shard(self.machine.data_shard)
         self.report_progress()
         self._report_replicas()
@@ -277,9 +277,10 @@ class ClusterMode:
         self._wait_for_loading_replicas()
         self._context.effects += self._step(event)
         self.outage.update()
-        if not self.view.drains:
+        if not self.view.drains:  # no shard is recorded as emptied, so no leftover keys need saving aside
             self._replication.last_copy.end_discard()
-        self._host_problems.check(self.save_error)
+        self._host_problems.check(self.save_error)  # records disk errors and clock jumps for CLUSTER EVENTS
+        # The machine may have asked whether a primary would let this node replicate.
         if self.trial_login is not None and (result := self.trial_login.poll()):
             self._context.effects += self._step(result)
         self._publish_sentinel_events()
@@ -305,6 +306,7 @@ class ClusterMode:
         keyspace = self._context.keyspace
         was_durable = self.machine.is_durable
         effects = self.machine.step(event, keyspace.steady_ms, self._context.bus_ms)
+        # These two are not queued: the keys are counted, and then deleted, before nodes.conf is saved.
         if effects and ReportAbandonedCopy in map(type, effects):
             report = next(effect for effect in effects if type(effect) is ReportAbandonedCopy)
             effects.remove(report)
@@ -323,7 +325,7 @@ class ClusterMode:
 
     def _apply_urgent_changes(self) -> None:
         """Apply those changes of the view that cannot wait for the end of the turn."""
-        self._losses.update(self.view)
+        self._losses.update(self.view)  # a later step of this turn could hide that a slot was lost
         if self._single_shard is not None:
             self._single_shard.update()
         self._served_slots.update_within_turn(self.view, self._context.gates.paused_slots)
@@ -456,7 +458,7 @@ class ClusterMode:
                 self.update_gates()  # paused clients resume before TopologyChanged, and may have reads queued
                 self._replication.follow_primary(host, port)
             case PrepareDiscard(drain):
-                self._replication.last_copy.prepare_discard(drain)
+                self._replication.last_copy.prepare_discard(drain)  # saves the keys aside before they go
             case ReconnectToPrimary():
                 if (link := self._replication.primary_link) is not None and link.opened_ms is not None:
                     link.drop("reconnecting to rule out a restart of the primary")
@@ -491,11 +493,11 @@ class ClusterMode:
     def _pause_writes(self, until_ms: int) -> None:
         """Pause for a manual failover, as far as the running migrations allow. Each tick asks again."""
         pause = self._context.gates.pause
-        pause.failover_is_pending = self._obligations.owes_deletions
+        pause.failover_is_pending = self._obligations.owes_deletions  # MIGRATE has keys in flight
         if pause.failover_is_pending:
             return
         pause.failover_until_ms = until_ms
-        if not self._obligations.owes_import_replies:
+        if not self._obligations.owes_import_replies:  # the source of a MIGRATE must get its reply first
             self.step(WritesPaused(self._replication.progress().offset))
 
     def _follow_topology(self) -> None:
@@ -507,15 +509,15 @@ class ClusterMode:
         self._losses.update(self.view)
         if self._losses.needs_scan:
             self._leave_lost_slots()
-        self._postponed.retry_soon()
-        self.releases.end_waits()
+        self._postponed.retry_soon()  # the commands that wait for the end of an outage
+        self.releases.end_waits()  # answers a SETSLOT NODE that has waited for the new owner's claim
         self._publish_sentinel_events()
         for watcher in self.topology_watchers:
             watcher()
 
     def _leave_lost_slots(self) -> None:
         """Redirect the blocked clients of slots that are not served here, and end their other ties."""
-        if not self._context.gates.delays_clients:
+        if not self._context.gates.delays_clients:  # in a short outage they stay, until a later scan
             self._losses.needs_scan = False
             self._blocked_on_keys.redirect_clients()
         self._pubsub.leave_slots(self._is_ours)
@@ -526,7 +528,7 @@ class ClusterMode:
         view = self.view
         gates = self._context.gates
         gates.cluster_ok = view.state_ok
-        self._replication.positions.cluster_changed()
+        self._replication.positions.cluster_changed()  # notes at once if this primary has begun to serve
         if view.handoffs or self.hidden_slots or gates.paused_slots:
             self._apply_handoffs()
         self._served_slots.update(view, gates.paused_slots, gates.exported_slots)

@@ -190,7 +190,7 @@ class DoubtLog:
                 self._sent.popleft()
         else:
             self._change(argument)
-        self._propagation.flush()
+        self._propagation.flush()  # earlier writes must precede the record
         if self._aof.is_recording:
             self._aof.pending.append(encode_command(_command(argument)))
 

@@ -69,7 +69,7 @@ class Outage:
             self._conditions = conditions
             self._postponed.retry_soon()
             if gates.delays_clients or gates.cannot_confirm:
-                self._postponed.add_blocked_clients()
+                self._postponed.add_blocked_clients()  # a blocked pop must not take an element now
 
     def _continue(self) -> None:
         """Delay clients while the outage is short, and disconnect them when it becomes long."""
@@ -82,7 +82,7 @@ class Outage:
         has_become_long = was_delaying and not gates.delays_clients
         is_newly_replaced = self.seems_replaced and not seemed_replaced
         if has_become_long or is_newly_replaced:
-            gates.has_refused_command = False
+            gates.has_refused_command = False  # `_end` asks whether a command has failed since
             # If `why_unavailable` has no reason, writes get NOREPLICAS, so disconnect only afterwards.
             self._is_disconnect_deferred = not why_unavailable(self._context, is_write=True)
             if not self._is_disconnect_deferred:

@@ -73,7 +73,7 @@ class Exporter(Transfer):
         self._commands_seen = context.statistics.commands
         """The number of commands that clients had run before the last slice."""
         self._limit = CopyLimit(context, CopyJob.MIGRATION)
-        context.keyspace.copies.add(self, CopyJob.MIGRATION)
+        context.keyspace.copies.add(self, CopyJob.MIGRATION)  # eviction then leaves `held_bytes` out
 
     @property
     def held_bytes(self) -> int:
@@ -128,7 +128,7 @@ class Exporter(Transfer):
             raise MigrationError(
                 f"Connection lost to {job.target}: another node has its address", ErrorCode.INTERRUPTED
             )
-        self._send(protocol.ACK)
+        self._send(protocol.ACK)  # the target sends nothing until it has had a message after ESTABLISH
 
     def _send_snapshot(self, link: PeerLink) -> Steps:
         """Send the keys as they are now. Writes are collected from the same moment on."""
@@ -148,7 +148,7 @@ class Exporter(Transfer):
                     yield WAIT
                 yield from self._send_slice(link, snapshot)
         self._snapshot = None
-        self._limit.succeeded()
+        self._limit.succeeded()  # resets the count of snapshots that were given up for their memory
         self._send(protocol.SNAPSHOT_EOF)
 
     def _send_doubts(self, link: PeerLink) -> None:

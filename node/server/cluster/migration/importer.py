@@ -76,7 +76,7 @@ class Importer(Transfer):
             is_accepting=lambda: self.job.outcome is None and not (is_suspended() or self._storage_problem()),
             count_input=self._count_input,
         )
-        session.no_evict = True
+        session.no_evict = True  # `maxmemory-clients` must not close it
         # The source already stores these values, so the limits on a client's input must not reject them.
         session.parser.limit(ULONG_MAX, ULONG_MAX)
         self._start(State.RECEIVING)
@@ -93,7 +93,7 @@ class Importer(Transfer):
         yield from self._expect(protocol.SNAPSHOT_EOF)
         self._loader.end_snapshot()
         self._enter(State.CATCHING_UP)
-        yield from self._snapshots.save_or_fail()
+        yield from self._snapshots.save_or_fail()  # only if snapshots are this node's only files
         while self._messages.popleft()[0] != protocol.PAUSED:
             while any(database.indexes.filling for database in self._whole_databases):
                 yield WAIT  # an index was created meanwhile, and its queries would get TRYAGAIN

@@ -108,7 +108,7 @@ class Journal:
         An acknowledgment covers only what precedes its request.
         """
         stream = self._stream
-        stream.needs_marker = True
+        stream.needs_marker = True  # durable mode confirms nothing without a marker
         position = Position(stream.history.replid, stream.history.offset, stream.needed_sequence)
         if stream.attached and not stream.is_frozen:
             stream.forward(GETACK)
@@ -210,6 +210,7 @@ class Journal:
 
         If the history has restarted since, any replica that is online has synced with a later state.
         """
+        # In a cluster, offsets start at 1. A replica that reports 0 has no data.
         offset = max(position.offset, 1) if position.replid == self._stream.history.replid else 1
         return self._replicas_except(lambda replica: replica.has_applied(offset))
 

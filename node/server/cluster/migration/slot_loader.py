@@ -94,7 +94,7 @@ class SlotLoader:
             self._rdb.apply(events)
         except RdbError as error:
             raise MigrationError(f"The snapshot cannot be loaded: {error}") from None
-        self._keyspace.changes += self._rdb.loaded - before
+        self._keyspace.changes += self._rdb.loaded - before  # they count as unsaved changes
         if self._propagation.is_wanted:
             for database, run in groupby(events, lambda event: event.database):
                 commands = b"".join(_encode_event(event, reader.encodings) for event in run)

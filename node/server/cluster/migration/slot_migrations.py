@@ -98,6 +98,7 @@ class SlotMigrations:
         self._lacks_replica_since: dict[Job, int] = {}
         """For each migration, since when a replica has been silent."""
         cluster.topology_watchers.append(self.wake)
+        # A replica whose only files are snapshots saves one when its primary has ended a migration.
         journal.on_primary_finished = self._snapshots.schedule
         self._discard_unsaved_imports()
         self.wake()
@@ -255,6 +256,7 @@ class SlotMigrations:
                 else:
                     delays.append(delay_ms)
         self._track_pauses()
+        # If that lasts too long, the health check hands over to a replica, which may reach the target.
         self._context.gates.has_unanswered_grant = any(map(self._awaits_working_target, self.running))
         return min(delays, default=None)
 
@@ -339,7 +341,7 @@ class SlotMigrations:
                     yield delay_ms
                     transfer.supervise()
         except MigrationError as error:
-            if job.state is not State.GRANTED:
+            if job.state is not State.GRANTED:  # after the grant, the target may have taken the slots
                 job.decide(State.FAILED, str(error), error.code)
                 transfer.roll_back()
         self._end_transfer(job)
@@ -405,7 +407,7 @@ class SlotMigrations:
         self._propagation.flush()  # buffered writes must reach the exports that existed when they ran
         self._propagation.export = self._collect if slots else None
         self._context.gates.exported_slots = slots
-        self._cluster.update_gates()
+        self._cluster.update_gates()  # compiled code then leaves the writes to these slots to Python
 
     def _collect(self, database: int, argv: Sequence[bytes]) -> None:
         """Pass a propagated write to the export of its slot, if there is one."""
@@ -431,6 +433,7 @@ class SlotMigrations:
 
     def _receive(self, importer: Importer, session: Session, argv: Arguments) -> None:
         """Pass a command from the source to its importer, or postpone it while nothing can be stored."""
+        # `admit_import` makes room under `maxmemory`, and is false until that eviction has finished.
         if self._holds_imports or not self._eviction.admit_import():
             self.retry_soon(session, argv)
         else:

@@ -442,7 +442,7 @@ class Peers:
         store.adopt(decode(b"".join(encoded)))
         peer = self._peers.get(view.nodes[sender.decode("latin-1")])
         if self.wants_local and peer is not None and peer.voters_digest is None:  # it takes part now
-            peer.synced_version = ANY_VERSION
+            peer.synced_version = ANY_VERSION  # so that we ask it again, for its unshared entries
         body = None if digest == store.table.digest else b"".join(store.table.encode())
         login = own_login(self._context.config) or (b"", b"")
         voters = _encode_groups(view.voter_groups)

@@ -94,6 +94,7 @@ class SharedState:
         self._context = context
         self._blocked = blocked
         self._stream = propagation.stream
+        # These are lambdas because `peers` and `config_edits` are created later.
         self.users = SharedUsers(
             context, acl, lambda: self.peers.logins, lambda key: self.config_edits.newer_edit(key)
         )
@@ -124,7 +125,7 @@ class SharedState:
 
         Call this before any client is served or data is loaded. Raises DirectiveError.
         """
-        self.config_edits.read_users()
+        self.config_edits.read_users()  # as the files define them, before the saved entries change them
         if self._context.config.cluster_shared_state:
             self._turn_on()
             # Commands on keys get LOADING until `join` finds out whether there is a majority to ask.
@@ -138,6 +139,7 @@ class SharedState:
         self._handover = Handover(view, self.store.table)
         self.store.on_saved = self._publish_digest
         self._context.config.on_change(["cluster-shared-state"], self._apply_config)
+        # End the wait that `start` has begun. `_begin` starts another if there are voters to ask.
         self._context.gates.awaits_shared_state = False
         self._context.gates.shared_state_due_ms = 0
         if self.is_on:
@@ -188,9 +190,10 @@ class SharedState:
             self.store.leave_cluster(keeping=[DIRECTIVE, USER, LIBRARY])
             self._forget_former_cluster()
         elif len(self._view.nodes) == 1 and not self._has_voters:
-            self.config_edits.forget_edits()
+            self.config_edits.forget_edits()  # a lone node imposes nothing on a cluster that it joins
         self.store.owner = self._view.myself.id.encode()
-        self.config_edits.save()
+        self.config_edits.save()  # the baseline by which the next start detects edited files
+        # A node that is in no shard yet copies the users and libraries that its peers have never shared.
         self.peers.wants_local = self._view.myself.is_primary and not self._view.myself.owns_slots
         self._catch_up = self._run_catch_up()
         self._was_primary = self._view.myself.is_primary
@@ -278,7 +281,7 @@ class SharedState:
         gates = self._context.gates
         assert context.cluster is not None
         is_behind = self.is_on and not self.has_caught_up
-        context.cluster.settings.awaits_shared_state = is_behind
+        context.cluster.settings.awaits_shared_state = is_behind  # it then reports that it cannot lead
         must_hold = is_behind and self._has_voters
         if must_hold and not gates.awaits_shared_state:
             gates.awaits_shared_state = True
@@ -352,7 +355,7 @@ class SharedState:
     def _end_catch_up(self) -> None:
         """Resolve drafts and configuration edits against the fetched entries, and begin to serve."""
         self.store.settle_drafts(is_initial_primary=self._view.myself.owns_slots)
-        self.libraries.keep_only(self.store.table.entries)
+        self.libraries.keep_only(self.store.table.entries)  # those of dropped drafts stay as local ones
         self.config_edits.review()
         self.has_caught_up = True
         self._catch_up = None
@@ -404,9 +407,9 @@ class SharedState:
         yield from self._end_ballot()
         if session.blocked is wait:
             if change.is_write:
-                session.write_offset = self._stream.history.offset
+                session.write_offset = self._stream.history.offset  # for WAIT
             self._blocked.end_wait_soon(session, reply)
-            if wait.must_close:
+            if wait.must_close:  # its user has gone meanwhile
                 session.close_after_reply()
 
     def _share_edits(self) -> Steps:
@@ -488,7 +491,7 @@ class SharedState:
             while (other := self._ballots.current) is not None and not change.is_obsolete():
                 yield from self._await_ballot_end(other)
                 losses += 1
-                if self._ballots.current == other:
+                if self._ballots.current == other:  # its node is silent or too slow, so claim a greater one
                     break
             if change.is_obsolete():
                 raise CommandError("ERR The change is no longer needed")

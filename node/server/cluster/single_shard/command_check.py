@@ -69,7 +69,7 @@ def admit(context: ServerContext, session: Session, entry: CommandEntry, *, is_w
     Returns False if the client is disconnected instead. Raises CommandError for a write on a replica.
     """
     assert context.cluster is not None
-    if session.id not in context.sessions:
+    if session.id not in context.sessions:  # such as a timer's, which has no connection to close
         return True
     is_replica = context.cluster.view.myself.is_replica
     if is_replica and _expects_primary(context, session, is_write=is_write):
@@ -93,6 +93,7 @@ def admit(context: ServerContext, session: Session, entry: CommandEntry, *, is_w
         return False
     if is_replica:
         session.readonly = True  # Sentinel clients read from replicas without sending READONLY
+        # Once this replica has synced, the client's later reads skip this check.
         session.reads_replica = context.gates.first_sync_ms is not None
     return True
 

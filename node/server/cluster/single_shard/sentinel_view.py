@@ -85,6 +85,7 @@ class SentinelView:
         if node is not self.primary:
             return node.is_failing
         if node.is_myself:
+            # It takes no writes while its promotion is pending, or it copies a server outside the cluster.
             return bool(why_unavailable(self._context, is_write=True)) or not self._context.gates.is_primary
         return node.is_failing or not self._view.state_ok
 

@@ -88,7 +88,7 @@ class SingleShard:
             self._disconnect_tracking_links()
         if had_databases and not gates.has_databases:
             self._disconnect_from_other_databases()
-        self._outage.update()
+        self._outage.update()  # it sets `delays_clients`: during a short outage, blocked clients stay
         if gates.serves_any_slot and self._was_primary and view.myself.is_replica:
             gates.demoted_ms = self._context.keyspace.steady_ms
             self._disconnect_applications()
