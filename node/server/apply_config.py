@@ -88,6 +88,7 @@ def register_client_hooks(
         (["proto-max-bulk-len", "client-query-buffer-limit"], lambda: _apply_input_limits(context)),
         (["client-output-buffer-limit"], limits.apply_config),
         (["notify-keyspace-events"], KeyspaceNotifier(context, pubsub).apply_config),
+        # The limit may be a percentage of `maxmemory`, and has a minimum if nodes share their directives.
         (["maxmemory-clients", "maxmemory", "cluster-shared-state"], eviction.apply_config),
         (["tracking-table-max-keys"], tracking.limit_table),
     ]
@@ -140,7 +141,7 @@ def _apply_lazy_flush(context: ServerContext) -> None:
 def _apply_rdb_formats(context: ServerContext) -> None:
     """Choose the RDB encodings of expiring hash fields and of listpacks.
 
-    Data for Valkey 9 is never padded, because Valkey 9.1 refuses that form.
+    Padded listpacks are the form that Redis up to 8.2 reads. Valkey 9.1 refuses it, so its data has none.
     """
     keyspace = context.keyspace
     config = context.config

@@ -134,8 +134,8 @@ class ClientInput:
                 return True
         if session.pending or session.read_ahead or session.blocked is not None:
             session.read_ahead += data
-            self._client_limits.deferred.append(session)
-            if session.debugs_scripts:
+            self._client_limits.deferred.append(session)  # the runtime stops reading it if this piles up
+            if session.debugs_scripts:  # the input of a client under SCRIPT DEBUG is for its debugger
                 self._scripts.debugger_input(session)
             return True
         has_much_output = session.out_bytes > self._client_limits.credit_bytes

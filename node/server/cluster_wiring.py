@@ -48,7 +48,7 @@ def join_cluster(
 ) -> ClusterMode:
     """Start the cluster state machine, from the contents of nodes.conf if there are any."""
     server.link_buffer = lambda link: LinkBuffer()  # until a runtime with sockets replaces it
-    data_shard = server.replication.provenance.recorded_shard
+    data_shard = server.replication.provenance.recorded_shard  # the shard ID in the data files
     dataset = ServerDataset(server.context, server.replication)
     if saved is not None and not server.replication.is_restart_clean:
         # The loaded files are not those of the recorded stop, so they may lack writes.
@@ -70,6 +70,7 @@ def join_cluster(
         server.aof,
         server.obligations,
     )
+    # The doubt log lists the keys of which an unanswered MIGRATE may have left a copy on its target.
     server.cluster.on_promotion = server.doubt_log.take_over
     _create_slot_migrations(server, server.cluster)
     _apply_durable_mode(server)
@@ -77,9 +78,9 @@ def join_cluster(
     if machine.view.myself.is_primary and not server.replication.is_restart_clean:
         # After a crash, the last records about the keys that MIGRATE has sent may be lost.
         if machine.is_durable:
-            server.doubt_log.doubt_sent_keys()
+            server.doubt_log.doubt_sent_keys()  # keep the list, and add the sent keys that are still here
         else:
-            server.doubt_log.take_over(None)
+            server.doubt_log.take_over(None)  # the same, but first drop the list, which may be outdated
     return server.cluster
 
 
@@ -116,7 +117,7 @@ def _create_slot_migrations(server: Server, cluster: ClusterMode) -> None:
     context = server.context
     propagation = server.propagation
     journal = Journal(context, cluster, propagation, server.aof, server.replication.loaded_handoffs)
-    server.import_replies.journal = journal
+    server.import_replies.journal = journal  # it tells which replicas have the keys that MIGRATE brought
     server.slot_migrations = SlotMigrations(
         context,
         cluster,
@@ -130,12 +131,13 @@ def _create_slot_migrations(server: Server, cluster: ClusterMode) -> None:
         server.pop_log,
         server.doubt_log,
     )
-    server.replication.on_acknowledged = server.slot_migrations.wake
+    server.replication.on_acknowledged = server.slot_migrations.wake  # a step may await a replica's ACK
     links = server.slot_migrations.links
-    cluster.loading_replicas = LoadingReplicas(links)
-    cluster.trial_login = TrialLogin(context, links)
+    cluster.loading_replicas = LoadingReplicas(links)  # after a restart, finds the replicas that still load
+    cluster.trial_login = TrialLogin(context, links)  # tests whether a primary would let us replicate
     server.shard_queries = ShardQueries(context, cluster.view, links, server.table, server.blocked)
     cluster.topology_watchers.append(server.follow_cluster)
     server.shared_state.join(cluster.view, links)
+    # These are the migrations and resets that bring the cluster to its `cluster-layout`.
     cluster.take_layout_step = LayoutSteps(context, cluster, server.slot_migrations, server.shared_state).take
     server.prepare_plain_port()  # its routes must not wait for the first tick

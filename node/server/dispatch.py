@@ -53,7 +53,7 @@ class Dispatcher:
         self._pubsub = runner.replies.pubsub
         self._client_limits = client_limits
         self._suspension = suspension
-        runner.plug_ins.guard(table.all_entries)
+        runner.plug_ins.guard(table.all_entries)  # so that a plug-in that raises still propagates its writes
 
     @property
     def all_entries(self) -> list[CommandEntry]:
@@ -115,7 +115,7 @@ class Dispatcher:
         self._tracking.running = self._pubsub.running = None
         if session.blocked is not None:
             session.blocked.argv = argv
-            self._suspension.set_command(session, argv)
+            self._suspension.set_command(session, argv)  # a suspended script needs its arguments at its end
         self._runner.finish(session, entry, argv, reply)
 
     def _check_and_run(self, session: Session, entry: CommandEntry, argv: Arguments) -> Reply:

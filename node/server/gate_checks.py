@@ -125,6 +125,7 @@ class GateChecks:
             if isinstance(refusal, str):
                 raise CommandError(refusal.format(gates=gates))
             if refusal and refusal(self, session, entry, argv, flags):
+                # A link's other clients must go on, so this may return a held command to its proxy.
                 self._blocked.keep_link_free(session, entry.spec.name)
                 return False
         return True
@@ -232,7 +233,7 @@ class GateChecks:
             return False
         if self._gates.cannot_confirm:
             session.skip_confirmation()  # of MOVED or a syntax error
-        if not self._gates.serves_any_slot:
+        if not self._gates.serves_any_slot:  # a single shard has no other owner to redirect to
             self.check_slot(session, entry, argv, flags, will_wait=True)
         timeout_ms = None if _is_queued(session, entry) else timeout_of(entry, argv, session.now_ms)
         self._postponed.add(session, argv, timeout_ms)

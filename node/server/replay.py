@@ -94,7 +94,7 @@ class Replay:
         with Replaying(self._keyspace):
             reply = self._runner.run(session, entry, argv)
         if reply is NO_REPLY:
-            self.suspension.set_command(session, argv)
+            self.suspension.set_command(session, argv)  # it is finished with these arguments in a later turn
         self._runner.finish(session, entry, argv, reply)
         return reply
 

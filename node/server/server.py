@@ -139,7 +139,7 @@ class Server:
         """Set by DEBUG PAUSE-CRON, for tests."""
         self.table = CommandTable(config.renamed_commands, emulates=bool(config.emulate))
         if config.at_least_once_pops:
-            leave_pops_to_python(self.table)
+            leave_pops_to_python(self.table)  # compiled code would not record the popped elements
         self._create_client_parts(context)
         self._create_write_path(context)
         self._create_command_sources(context)
@@ -156,7 +156,7 @@ class Server:
             self.import_replies.held,
         )
         """Never replaced. While one of them is not empty, the next turn has work."""
-        add_subscribers(self.keyspace)
+        add_subscribers(self.keyspace)  # the indexes and key observers that plug-ins have declared
         config.on_change(["cluster-plain-port", "cluster-plain-tls-port"], self.prepare_plain_port)
         self.prepare_plain_port()
         register_monitoring_hooks(context, self.command_logs, self.timer)
@@ -183,7 +183,7 @@ class Server:
         self.replies = Replies(context, self.command_logs, self.tracking, self.pubsub, self._log_stray_reply)
         self.blocked = BlockedClients(context, self.replies, self.run_pending)
         self.postponed = PostponedCommands(context, self.blocked)
-        self.failed_proxies = FailedProxies(context)
+        self.failed_proxies = FailedProxies(context)  # closes the connections from proxies that hang
 
     def _create_write_path(self, context: ServerContext) -> None:
         """Create the parts that run a command and take its changes to the replicas and the disk."""
@@ -192,14 +192,15 @@ class Server:
         self.propagation = propagation = Propagation(self.aof, ReplicationStream(context))
         self.keyspace.observers.add(propagation)
         self.keyspace.observers.add(AfterFlushAll(self._replace_snapshot))
-        self.pop_log = PopLog(context, propagation, self.aof)
+        self.pop_log = PopLog(context, propagation, self.aof)  # keeps popped elements until they are received
         self.keyspace.observers.add(self.pop_log)
         self.active_expiry = ActiveExpiry(context, propagation, self.timer)
         self.blocked_on_keys = BlockedOnKeys(context, self.blocked, propagation.propagate_each, self.acl)
         self.runner = CommandRunner(
             context, self.timer, propagation, self.replies, self.blocked_on_keys, self.monitors
         )
-        self.stepping = Stepping(context, self.blocked, self.runner)
+        self.stepping = Stepping(context, self.blocked, self.runner)  # runs long commands in time slices
+        # The first two are the source's side of MIGRATE, and the other two are the target's.
         self.doubt_log = DoubtLog(context, propagation, self.aof)
         self.keys_in_flight = KeysInFlight(
             context, self.runner, self.blocked, self.blocked_on_keys, self.doubt_log
@@ -233,9 +234,9 @@ class Server:
         self.eviction = Eviction(context, self.propagation, self.timer)
         checks = GateChecks(context, self.acl, self.scripts, self.eviction, self.tracking, self.blocked)
         self._checks = checks
-        self.stepping.admits = checks.admits
+        self.stepping.admits = checks.admits  # a long command passes the checks again before it writes
         self.timers = Timers(context, TimerSession(self), table, checks.admits, runner, self.blocked)
-        self.pop_returns = PopReturns(context, self.pop_log, self.timers)
+        self.pop_returns = PopReturns(context, self.pop_log, self.timers)  # undoes the pops of lost clients
         self.dispatcher = Dispatcher(context, table, checks, runner, self.client_limits, self.suspension)
         self.input = ClientInput(
             context,
@@ -267,12 +268,12 @@ class Server:
     def _step_down(self) -> None:
         """Tell the parts that this node has been demoted, so that they end what only a primary may do."""
         if self.cluster is not None:
-            self.scripts.step_down()
+            self.scripts.step_down()  # ends a client's suspended script
         if self.durable is not None:
-            self.durable.step_down()
-        self.keys_in_flight.release_all()
-        self.import_replies.step_down()
-        self.pop_log.step_down()
+            self.durable.step_down()  # closes the clients whose replies are unconfirmed
+        self.keys_in_flight.release_all()  # a running MIGRATE no longer deletes its keys
+        self.import_replies.step_down()  # the source of a MIGRATE gets no reply, and so keeps its keys
+        self.pop_log.step_down()  # only the new primary can acknowledge a pop now
 
     def _copy_cluster_state(self, auxiliary: Mapping[bytes, bytes]) -> None:
         """After a full sync, adopt the state that came with the keys, from the snapshot's auxiliary fields.
@@ -362,7 +363,7 @@ class Server:
         if steady_ms != keyspace.steady_ms:  # keys accessed in the same millisecond share one int object
             keyspace.steady_ms = steady_ms
         self.statistics.turns += 1
-        if self.input.busy:
+        if self.input.busy:  # the clients not to read in the last turn; `run_left_over` lists them anew
             self.input.busy = set()
         return self.jobs.run_due(steady_ms)
 
@@ -383,8 +384,9 @@ class Server:
 
     @property
     def awaits_acknowledgments(self) -> bool:
-        """Whether FAILOVER, a migration or durable mode must look at each REPLCONF ACK."""
-        if self.replication.markers.has_wrong_note:  # see `runtime/disk/boot_note.py`
+        """Whether FAILOVER, a migration or durable mode needs each REPLCONF ACK to run in Python."""
+        # No ACK may count while a file still vouches for an AOF that lacks a write (the boot note).
+        if self.replication.markers.has_wrong_note:
             return True
         is_migrating = self.slot_migrations is not None and self.slot_migrations.has_work
         return is_migrating or self.replication.failover.state is FailoverState.WAITING
@@ -421,19 +423,19 @@ class Server:
         steady_ms = self.keyspace.steady_ms
         self.statistics.sample(steady_ms)
         if steady_ms >= self.client_limits.next_ms:
-            self.client_limits.tick(steady_ms)
-        self.tracking.limit_table()
-        self.imported_keys.tick()
-        self.traffic.tick()
-        self.memory.tick()
-        self.context.active_clients.tick()
+            self.client_limits.tick(steady_ms)  # closes idle clients, and those above their soft limit
+        self.tracking.limit_table()  # enforces `tracking-table-max-keys`
+        self.imported_keys.tick()  # forgets which keys MIGRATE has brought into slots that are closed now
+        self.traffic.tick()  # updates rates, ends a HOTKEYS profile and clears the counters of lost slots
+        self.memory.tick()  # records the peak
+        self.context.active_clients.tick()  # drops idle clients from the set that INFO visits
         self.replication.tick(steady_ms)
-        self._condition_log.tick(steady_ms)
+        self._condition_log.tick(steady_ms)  # logs what keeps the node from full service, such as a full disk
         if self.cluster is not None:
             self.follow_cluster()
 
     def _replace_snapshot(self) -> None:
-        """Abandon the snapshots in progress after the dataset was flushed."""
+        """After FLUSHALL, abort the snapshots in progress, and save a new one if there are save points."""
         self.effects.append(ReplaceSnapshot())
         self.replication.full_sync.abort_diskless()
 
@@ -473,10 +475,10 @@ class Server:
     def follow_cluster(self) -> None:
         """Update the parts that depend on the cluster's topology."""
         self.shared_state.follow_cluster()
-        self.failed_proxies.follow_cluster()
-        self.doubt_log.forget_lost_slots()
+        self.failed_proxies.follow_cluster()  # closes the connections from proxies that have failed
+        self.doubt_log.forget_lost_slots()  # drops its records of unanswered MIGRATEs in those slots
         for port in self.plain_ports:
-            port.forwarding.follow_cluster()
+            port.forwarding.follow_cluster()  # updates the proxy's routes
 
     def connect(
         self, address: str, local_address: str, kind: type[ServerSession] = ServerSession
@@ -506,7 +508,7 @@ class Server:
 
     def disconnect(self, session: Session) -> None:
         """Release everything that a closed connection held."""
-        if session.upstream is not None:
+        if session.upstream is not None:  # no client, but our proxy's connection to a primary
             session.upstream.close("the connection was lost")
             return
         self.sessions.pop(session.id, None)
@@ -519,7 +521,7 @@ class Server:
         if session.watched:
             session.unwatch()
         if session.unreceived_pops is not None:
-            self.pop_log.abandon(session)
+            self.pop_log.abandon(session)  # the elements that it may not have received are pushed back
         if session.subscriptions is not None:
             cast(ServerSession, session).pubsub.forget(session)
         if session.tracker is not None:

@@ -89,7 +89,7 @@ class ServerSession(Session):
             outgoing = self.server.outgoing
             outgoing.insert(0 if self._is_replica_link else len(outgoing), self)
             if self.id in self.server.sessions:
-                self.server.context.active_clients.sessions.add(self)
+                self.server.context.active_clients.sessions.add(self)  # INFO skips all other clients
         self.out.append(data)
         self.out_bytes += len(data)
         # With `at-least-once-pops`, this count tells later whether the reply to a pop has left.
@@ -457,7 +457,7 @@ class ReplaySession(ServerSession):
         super().__init__(server, session_id, address, "")
         self._on_end = on_end
         self.is_replay = True
-        self.parser.restrict(False)
+        self.parser.restrict(False)  # lifts the limits for a client that has yet to authenticate
 
     def limit_input(self) -> None:
         """The limits for clients do not apply: these writes have been accepted already."""
