@@ -186,10 +186,11 @@ class AccessControl:
         """Add, change and delete users, and disconnect the clients concerned. Returns how many it deleted."""
         removed = [self.users.pop(name) for name in dict.fromkeys(deleted) if name in self.users]
         if changes := {self.users[name]: user for name, user in users.items() if name in self.users}:
+            # First, because `_replace` overwrites the old rules that this compares with.
             self._disconnect_subscribers(changes, by)
             self._replace(users)
         else:
-            self.users |= users
+            self.users |= users  # all are new, so no client is affected
         if removed:
             self._disconnect_users(removed, by)
         return len(removed)
@@ -240,7 +241,7 @@ class AccessControl:
             else:
                 self.users[name] = user
         for session in self.context.sessions.values():
-            session.user_changed()
+            session.user_changed()  # it caches whether it is restricted, and whether it must log in
 
     # --- connected clients -------------------------------------------------------------------------
 

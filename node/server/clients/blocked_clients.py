@@ -62,7 +62,7 @@ class BlockedClients:
     def unblock(self, session: Session) -> None:
         """Unblock a client without a reply, and run the held command and those after it.
 
-        A client that has hung up may have repeated that command on another connection.
+        A client that has hung up is closed instead: it may have repeated that command on another connection.
         """
         blocked = self.forget(session)
         if blocked is not None and blocked.retry is not None:
@@ -136,6 +136,7 @@ class BlockedClients:
         for session, blocked in self.deadlines.due(self._context.keyspace.steady_ms):
             if blocked.on_timeout is None:
                 self.unblock(session)
+            # A protocol error behind the blocked command has yet to be reported.
             elif session.has_input or session.parser.error is not None:
                 self.end_wait(session, blocked.on_timeout())
             else:

@@ -30,6 +30,7 @@ def end_waits(clients: BlockedClients) -> None:
         reply = blocked.answer()
         if reply is None:
             continue
+        # A protocol error behind the blocked command has yet to be reported.
         if session.has_input or session.parser.error is not None:
             clients.end_wait(session, reply)
         else:

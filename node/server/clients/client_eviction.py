@@ -47,6 +47,7 @@ class ClientEviction:
     @property
     def unmeasured_bytes(self) -> int:
         """How much a client may read or be answered in a turn without being measured."""
+        # For all clients together, that is less than a quarter of the limit.
         return min(LARGE_COMMAND_BYTES, self.limit // (len(self._context.sessions) + 1) // 4)
 
     def touch_new_clients(self) -> None:
@@ -79,6 +80,7 @@ class ClientEviction:
         if self._total <= self.limit:
             return
         for session in sorted(self._sizes, key=self._sizes.__getitem__, reverse=True):
+            # `before_input` has measured a touched client with new input that is not in its buffers yet.
             if session not in self.touched:
                 self._measure(session)  # it may have read some of its output
             if self._total <= self.limit:

@@ -42,6 +42,7 @@ def _may_lift_limits(session: Session) -> bool:
     The limits can be shared too, and must not keep out the change that raises them.
     """
     name = session.last_entry.spec.name if session.last_entry is not None else ""
+    # SHARED-SYNC sets `no_evict` once it has accepted another node's request.
     if name == "SHARED-SYNC" and session.no_evict:
         return True
     is_short = session.out_bytes <= UNAUTHENTICATED_MAX_UNSENT_BYTES
@@ -131,6 +132,7 @@ class ClientLimits:
         self.next_ms = steady_ms + TICK_INTERVAL_MS
         self.reserve.close_idle(steady_ms)
         if self._client_eviction.limit:
+            # Clients that are idle, or send only small commands, must count for `maxmemory-clients` too.
             self._client_eviction.touch_new_clients()
         for session in list(self._over_soft_limit_since):
             self.check_output(session)
@@ -210,6 +212,7 @@ class ClientLimits:
         listens = session.subscriptions is not None or session in self._monitors.sessions
         # Closing a client that still works on a popped job would repeat the job.
         is_waiting = session.blocked is not None or listens or session.unreceived_pops is not None
+        # Its reply may also wait for replicas in durable mode, or for the primary to which we forwarded it.
         is_waiting |= session in self._context.awaiting_confirmation
         is_waiting |= session.forwarding is not None and session.forwarding.is_waiting
         return session.last_seen_ms < since_ms and not is_waiting

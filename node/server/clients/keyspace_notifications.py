@@ -131,7 +131,7 @@ class KeyspaceNotifier(KeyObserver):
             self.changes = {*self.changes, Change.FIELDS_WRITTEN, Change.FIELDS_EXPIRED}
             types += (HashValue,)
         self.types = None if letters & set("gdmna") else types  # these classes have no fixed list of types
-        self._context.keyspace.observers.add(self)
+        self._context.keyspace.observers.add(self)  # which reads `changes` and `types` again
 
     def key_changed(self, event: KeyEvent) -> None:
         """Publish the configured messages about one event."""

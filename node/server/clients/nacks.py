@@ -94,7 +94,7 @@ def end_links(context: ServerContext) -> None:
 
     A proxy need not have noticed that this node was a replica. It learns it from the next handshake.
     """
-    context.datasets_received += 1
+    context.datasets_received += 1  # the handshake's reply has this number
     for session in [session for session in context.sessions.values() if session.is_link]:
         context.drop(session)
 

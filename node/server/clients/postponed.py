@@ -81,6 +81,7 @@ class PostponedCommands:
                 continue  # an earlier command has unblocked it
             self._blocked.unblock(session)
             after = session.blocked
+            # Only if this very command has blocked, and not one that followed it.
             if before.deadline_ms and after and after.on_timeout and after.argv is before.retry:
                 after.deadline_ms = before.deadline_ms
                 self._blocked.deadlines.add(session, after)

@@ -59,7 +59,7 @@ _WHILE_SUBSCRIBED = frozenset(
 
 
 def check_runs_while_subscribed(spec: CommandSpec) -> None:
-    """RESP2 cannot distinguish messages from replies, so a subscriber may run only a few commands."""
+    """Raise CommandError unless a subscriber may run this. RESP2 cannot tell messages from replies."""
     if spec.name not in _WHILE_SUBSCRIBED:
         raise CommandError(
             f"ERR Can't execute '{spec.full_name}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT /"

@@ -51,15 +51,16 @@ class Replies:
                 self._context.effects.append(CloseSession(session))
             return 0
         if (interceptor := self._context.gates.interceptor) is not None:
-            interceptor.answered(session, reply)
+            interceptor.answered(session, reply)  # a test's fault injector records the reply
         mode = session.reply_mode
         size = 0
+        # `Pushes` are confirmations such as those of SUBSCRIBE, which CLIENT REPLY does not suppress.
         if reply is not NO_REPLY and (mode is ReplyMode.ON or type(reply) is Pushes):
             before = session.out_bytes
             session.send(reply)
             size = session.out_bytes - before
             self.command_logs.record_reply(session, argv, size)
-        if mode is ReplyMode.SKIP_NEXT:
+        if mode is ReplyMode.SKIP_NEXT:  # this command was CLIENT REPLY SKIP
             session.reply_mode = ReplyMode.SKIP
         elif mode is ReplyMode.SKIP:
             session.reply_mode = ReplyMode.ON
@@ -69,8 +70,8 @@ class Replies:
 
 
 def _ends_caching(session: Session, entry: CommandEntry | None) -> bool:
-    """CLIENT CACHING lasts for the next command or the next transaction.
+    """Whether this command ends CLIENT CACHING, which lasts for the next command or transaction.
 
-    This returns whether it ends with this command. As in Redis, no subcommand of CLIENT ends it.
+    As in Redis, no subcommand of CLIENT ends it.
     """
     return session.transaction is None and (entry is None or not entry.spec.name.startswith("CLIENT|"))

@@ -26,7 +26,7 @@ if IS_COMPILED and not TYPE_CHECKING:
 else:
 
     def push_at_once(session: Session, push: bytes) -> bool:
-        """Only compiled code has a shortcut for the usual case of `TrackedKeys._send`."""
+        """Send nothing, and return False. Only compiled code has this shortcut for `TrackedKeys._send`."""
         return False
 
 
@@ -128,6 +128,7 @@ class TrackedKeys:
     def key_changed(self, event: KeyEvent) -> None:
         """Invalidate a changed key for its readers, and collect it for the BCAST prefixes that it matches."""
         key = event.key
+        # NOLOOP hides only a client's own writes from it, and not an expiry during its command.
         writer = self.running if event.change is _WRITTEN else None
         for length in self._prefix_lengths:
             if key[:length] in self._broadcasts:

@@ -51,6 +51,7 @@ class Tracking(TrackedKeys, KeyObserver):
 
         As in Redis, a client gets an invalidation before the keyspace notification of the same write.
         """
+        # These two attributes select an observer's keys. `key in self` searches the table of tracked keys.
         self.prefixes = self._broadcasts
         self.exact_keys = self
         if self.trackers:
