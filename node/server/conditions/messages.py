@@ -90,6 +90,7 @@ def forgotten_remedy(server: ServerParts, cluster: ClusterMode) -> str:
 @in_cluster
 def empty_primary(server: ServerParts, cluster: ClusterMode) -> str:
     """Report a primary that lost data in a restart, and must not overwrite its replicas' copies."""
+    # A primary that `has_resumed` has restarted with the whole dataset of a clean stop.
     if not cluster.view.refuses_psync or cluster.machine.has_resumed:
         return ""
     how = "with old data" if len(server.context.keyspace) else "empty"
@@ -166,6 +167,7 @@ def recovering(server: ServerParts, cluster: ClusterMode) -> str:
 @in_cluster
 def outside_primary(server: ServerParts, cluster: ClusterMode) -> str:
     """Report an owner of slots that replicates from an external server."""
+    # While nodes.conf cannot be saved, role changes are postponed, which can look the same.
     is_following = cluster.view.myself.owns_slots and not cluster.save_error
     return "follows a server outside the cluster" if is_following else ""
 

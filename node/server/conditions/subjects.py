@@ -59,12 +59,13 @@ def find_stray_slots(server: ServerParts) -> Iterator[int]:
     if cluster is None or not cluster.view.myself.is_primary:
         return
     view = cluster.view
+    # The keys of `hidden_slots` are here as the copy of an atomic migration.
     expected = view.myself.slot_bits | view.importing_bits | cluster.machine.hidden_slots
     foreign = view.assigned_bits & ~expected
     sharded, *whole_databases = server.context.keyspace.moving_with(foreign)
     for database in whole_databases:
         yield from database.slots_in_use()
-    slot = sharded.next_slot(0)
+    slot = sharded.next_slot(0)  # the first slot with keys, from this one on
     for first, last in ranges_of(foreign):
         if slot is not None and slot < first:
             slot = sharded.next_slot(first)
