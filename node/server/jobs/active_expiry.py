@@ -101,9 +101,10 @@ class ActiveExpiry:
             # This index has the streams with idempotent producers, whose remembered message IDs expire too.
             if NewerStreams in db.indexes.by_factory and visit_due_streams(db, _batch_size(2 * changes)):
                 self.next_ms = NOW
-        if not keyspace.deletes_expired:
+        if not keyspace.deletes_expired:  # on a replica, during a pause, or while loading
             return
         began_ns = self._timer.clock_ns()
+        # Database 0 counts even while it is empty, so that `latest_ms` sees its first expiry.
         in_use = [db for db in keyspace.databases if db.store.expiry_count or len(db.store) or not db.index]
         self._watched = in_use[:MAX_WATCHED_DATABASES]
         for database in in_use:
@@ -152,6 +153,7 @@ class ActiveExpiry:
 def _may_forget_slowly(database: Database) -> bool:
     """Whether the database has an index that may be slow to remove a key. An index of expiries never is."""
     indexes = database.indexes.by_factory.values()
+    # An index with empty `types` follows no keys.
     return any(index.types != () and not isinstance(index, ExpiryIndex) for index in indexes)
 
 

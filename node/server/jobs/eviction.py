@@ -66,7 +66,7 @@ class Eviction:
         keyspace = self._keyspace
         policy = config.maxmemory_policy
         keyspace.set_lfu(lfu if policy.endswith("lfu") else None)
-        keyspace.saves_access_info = policy.endswith(("lru", "lfu"))
+        keyspace.saves_access_info = policy.endswith(("lru", "lfu"))  # idle times or counters, in snapshots
         self.limit = config.maxmemory
         keyspace.max_data_bytes = min(self.limit - EMPTY_SERVER_BYTES, NO_LIMIT) if self.limit else NO_LIMIT
         self.is_evicting = self._gates.is_out_of_memory = False
@@ -97,6 +97,7 @@ class Eviction:
             if self._context.config.maxmemory_policy != "noeviction":
                 self._evict()
             is_out_of_memory = self._keyspace.is_over_limit and not self.is_evicting
+        # An assignment to the gates runs Python code, and this may be called before every command.
         if is_out_of_memory is not self._gates.is_out_of_memory:
             self._gates.is_out_of_memory = is_out_of_memory
 

@@ -19,7 +19,7 @@ def fill_indexes(context: ServerContext) -> None:
     clock_ns = context.clock_ns
     ends_ns = clock_ns() + SLICE_NS
     database = next((each for each in keyspace.databases if each.indexes.filling), None)
-    keyspace.fills_indexes = database is not None
+    keyspace.fills_indexes = database is not None  # this job is due while that is set
     try:
         for _ in range(MAX_KEYS_PER_SLICE):
             if database is None or not database.indexes.fill_one(database.store) or clock_ns() > ends_ns:

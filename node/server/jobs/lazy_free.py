@@ -11,7 +11,7 @@ KEYS_PER_CLOCK_CHECK = 128
 
 
 class LazyFree:
-    """A slice takes a fixed time. It also frees as much as the clients have added since the last."""
+    """Frees garbage in slices of a fixed time, but at least as much as clients have added since the last."""
 
     def __init__(self, keyspace: Keyspace) -> None:
         self._keyspace = keyspace

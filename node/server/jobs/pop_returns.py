@@ -88,6 +88,7 @@ class PopReturns:
         if self._is_only_a_copy(databases[pop.database].home_slot):
             return False  # the migration settles the record, or this shard gets the database back
         try:
+            # `undo` is an LPUSH or RPUSH. It borrows the session of the plug-ins' timers, which never blocks.
             self._timers.execute_in(databases[pop.database], *pop.undo)
         except CommandError as error:
             if reason := _FINAL_ERRORS.get(error.text.partition(b" ")[0]):

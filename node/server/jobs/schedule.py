@@ -24,7 +24,7 @@ def never() -> int:
 
 
 class Job(NamedTuple):
-    """Times are on the steady clock. Each full turn asks for `due_ms`, so it must be cheap."""
+    """One job. Times are on the steady clock. Each full turn asks for `due_ms`, so it must be cheap."""
 
     run: Callable[[], object]
     due_ms: Callable[[], int] = lambda: NOW

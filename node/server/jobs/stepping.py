@@ -62,7 +62,7 @@ def _start_over() -> Preparation:
 
 
 class Stepping:
-    """Each turn runs one slice of one command, and the commands take turns."""
+    """Continues the paused commands. Each turn runs one slice of one of them, in rotation."""
 
     admits: Callable[[Session, CommandEntry, Arguments], bool]
     """`GateChecks.admits`, which the server sets."""
@@ -122,6 +122,7 @@ class Stepping:
             reply = runner.plug_ins.call(session, lambda: self._run_slice(session, paused.steps))
         except Exception as error:
             reply = runner.failed(entry, error)
+        # No gate has checked a write in a later slice, and nothing would propagate it.
         if self._context.keyspace.changes != changes:
             runner.stop(entry, RuntimeError("it has changed a key after its first step"))
         runner.propagation.propagate_each()  # the expired keys that it came across
@@ -138,6 +139,7 @@ class Stepping:
             if isinstance(session.blocked, Paused):
                 session.blocked.spent_ns = paused.spent_ns + elapsed_ns
         runner.finish(session, entry, paused.argv, reply)
+        # Its next commands run, or a protocol error behind this one is reported, in the next turn.
         if session.blocked is None and (session.has_input or session.parser.error is not None):
             self._context.run_later(session)
 

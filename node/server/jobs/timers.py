@@ -95,6 +95,7 @@ class Timers:
             is_awake = self._is_awake(timer)
             if steady_ms >= due_ms:
                 self._due_ms[timer] = NOW if is_awake and self._call(timer) else steady_ms + timer.every_ms
+            # `SAMPLE_INTERVAL_MS` is the period of the node's ticks, which suffice for a slower timer.
             if is_awake and (self._due_ms[timer] == NOW or timer.every_ms < SAMPLE_INTERVAL_MS):
                 self.latest_ms = min(self.latest_ms, self._due_ms[timer])
             self.needs_ticks |= is_awake
