@@ -53,6 +53,7 @@ class LatencyMonitor:
 def percentiles_us(histogram: Sequence[int], percents: Sequence[float]) -> tuple[int, ...]:
     """An upper bound, a power of two, of each percentile in microseconds. There must have been a call."""
     seen = list(accumulate(histogram))
+    # `or 1` makes percentile 0 the first bucket that has a call.
     return tuple([1 << bisect_left(seen, seen[-1] * percent / 100 or 1) for percent in percents])
 
 

@@ -40,6 +40,7 @@ class Monitors:
 
     def feed_forwarded(self, session: Session, entry: CommandEntry, argv: Arguments) -> None:
         """Show a plain client's command as it has sent it. A client port shows what its node runs instead."""
+        # EVAL and FCALL have SKIP_MONITOR, but are shown all the same, before their script's commands.
         if entry.script_at or not entry.spec.flags & (Flag.ADMIN | Flag.SKIP_MONITOR):
             _show(session, argv, [each for each in self.sessions if each.is_plain])
 
