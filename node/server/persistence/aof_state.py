@@ -161,6 +161,7 @@ class AofState:
             self.before_next_write = b""
         if self._context.config.aof_timestamp_enabled:
             self._annotate()
+        # Several writes may have SELECTs between them, so the selector must learn the last database.
         if len(operations) > 1 or operations[0][0] != self._selector.database:
             rendered = self._selector.take(operations, rendered)
         self.pending.append(rendered)
