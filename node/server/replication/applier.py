@@ -214,6 +214,6 @@ class ReplicationApplier:
         The script cannot be undone, and half of it is a state that the primary never had. A role change
         cannot wait either, so clients do.
         """
-        self._waiting.clear()
+        self._waiting.clear()  # so that no command runs after the script
         while self.cursor.is_suspended:
             self._replay.suspension.resume()

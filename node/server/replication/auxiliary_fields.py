@@ -41,8 +41,9 @@ def snapshot_fields(context: ServerContext, stream: ReplicationStream) -> dict[b
     fields |= context.pops.snapshot_fields()
     fields |= context.keys_in_doubt.snapshot_fields()
     fields |= provenance_fields(context, history)
+    # `has_diverged`: a write of the primary has failed here, so no partial resync may start from this data.
     if history.backlog is not None and not history.has_diverged:
-        fields[b"repl-stream-db"] = b"%d" % max(stream.database, 0)
+        fields[b"repl-stream-db"] = b"%d" % max(stream.database, 0)  # -1 means that a SELECT follows
         fields[b"repl-id"] = history.replid.encode()
         fields[b"repl-offset"] = b"%d" % history.offset
         if context.cluster is not None:

@@ -89,7 +89,7 @@ class DisklessTransfer:
         """With `rdb-key-save-delay`, the number of keys that may be written by `_paced_until_us`."""
         self._sent_bytes = 0
         self._limit = CopyLimit(context, CopyJob.FULL_SYNC)
-        context.keyspace.copies.add(self, CopyJob.FULL_SYNC)
+        context.keyspace.copies.add(self, CopyJob.FULL_SYNC)  # so that `held_bytes` counts as used memory
 
     def accepts(self, replica: Replica) -> bool:
         """Whether a replica can join: nothing is sent yet, and the writes since the snapshot are retained.
@@ -192,6 +192,7 @@ class DisklessTransfer:
         self._paced_until_us += due * delay_us
         self._keys_allowed += due
         if encoder.keys_written >= self._keys_allowed:
+            # Until the first key is written, not even the header is sent, so more replicas can still join.
             return self._next_part(0) if encoder.keys_written else b""
         parts = []
         while not encoder.done and encoder.keys_written < self._keys_allowed:

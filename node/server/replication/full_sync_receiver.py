@@ -106,7 +106,7 @@ class FullSyncReceiver:
         if index >= len(context.keyspace.databases):
             raise RdbError(f"the primary writes to database {index}, which this server lacks")
         self._open_gates()
-        self._last_copy.report_loss(self._snapshot)
+        self._last_copy.report_loss(self._snapshot)  # logs the writes that only the old dataset has
         # Our own replicas have the old dataset, and must sync again.
         self._psync_server.disconnect_replicas()
         self._schedule_save()
@@ -117,10 +117,11 @@ class FullSyncReceiver:
             self._aof.suspend()
             context.effects.append(RestartAof())
         self._stream.history.adopt(self._replid, self._offset)
-        self._stream.keep_backlog()
-        self._positions.copied(auxiliary)
+        self._stream.keep_backlog()  # `adopt` has freed it, and our replicas, or a promotion, will need one
+        self._positions.copied(auxiliary)  # takes the list of the dataset's earlier replication IDs
         for text in self.loader.warnings:
             context.log(Level.WARNING, text)
+        # The server takes the state that belongs to no key, such as slot migrations and unreceived pops.
         self._on_full_sync(auxiliary)
         return index
 

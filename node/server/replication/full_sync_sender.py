@@ -85,6 +85,7 @@ class FullSyncSender:
     def _can_read_file(self, replica: Replica) -> bool:
         """Whether the replica can read our RDB file. Redis and Valkey differ only if hash fields expire."""
         keyspace = self._context.keyspace
+        # A replica with `reads_redis_8` is a Shoal, which reads both forms.
         is_compatible = replica.reads_redis_8 or self._needs_valkey_form(replica) == keyspace.saves_for_valkey
         return is_compatible or not has_expiring_fields(keyspace)
 
@@ -172,6 +173,7 @@ class FullSyncSender:
     def _is_due(self, options: SnapshotOptions, steady_ms: int) -> bool:
         """Whether to start the snapshot for this queue now, instead of waiting for more replicas."""
         config = self._context.config
+        # No snapshot can begin during a load, or in the middle of a script.
         return self._rdb.can_snapshot and (
             not config.repl_diskless_sync
             or bool(self._context.gates.pause.shutdown_until_ms)  # the shutdown waits for these replicas

@@ -89,6 +89,7 @@ class LastCopy:
             return False
         if self._saving is None:
             self._saving = position
+            # If the copy is optional and there is no place for its file, the sync goes on without it.
             is_optional = self._is_cache or self._expects_other_data(auxiliary)
             context.effects.append(
                 KeepDataset(is_optional, "unrelated to" if is_unrelated else "from older files than")

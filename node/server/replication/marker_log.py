@@ -102,6 +102,7 @@ class MarkerLog:
     def send(self, marker: Marker) -> None:
         """On a primary, append a marker after all writes so far."""
         stream = self._stream
+        # A new replica may have ignored earlier markers, without which it cannot read the short form.
         stream.forward(self._record(marker, in_full=stream.has_new_replica))
         stream.needs_marker = stream.has_new_replica = False
 

@@ -123,6 +123,7 @@ class Positions:
         self._is_behind: dict[str, bool] = {}
         """The results of `compare_with`, by node ID."""
         self.begin([])
+        # The first is called before this node takes a new ID of its own, the second for each snapshot.
         stream.before_branch = self._branch
         stream.history.ancestry_fields = self.fields
 
@@ -238,6 +239,7 @@ class Positions:
         self._has_served = self._has_served or self._is_serving
         if context.keyspace.changes != self._changes and self._has_served:
             if self._history.backlog is None:
+                # Without a backlog, writes do not advance the offset, so their number is unknown.
                 self._tip = self._tip._replace(tail=UNCOUNTED)
             elif offset > self._sampled_offset:
                 self._last_batch = self._sampled_offset, self._tip.written
@@ -366,6 +368,7 @@ class Positions:
             return
         has_grown = self._history.offset >= self._recorded.end + RECORD_EVERY_BYTES
         is_due = self._context.keyspace.steady_ms >= self._recorded_ms + RECORD_EVERY_MS
+        # After a crash, an emptied primary must tell whether a replica's keys are newer than their deletion.
         is_emptied = self._context.cluster is not None and not len(self._context.keyspace)
         if has_grown or is_due or is_emptied:
             self.record()
@@ -379,6 +382,7 @@ class Positions:
         if gates.is_script_suspended or gates.loading:
             return
         current = self.current()
+        # The AOF still lacks the ancestry with the new tip. A lone segment would replace the previous one.
         if aof.before_next_write:
             aof.before_next_write = b""
             aof.pending.append(as_commands({ANCESTRY: format_segments(self.segments())}))

@@ -130,7 +130,7 @@ class PrimaryLink:
         self._held = bytearray()
         """Input that is held back. See `_must_hold`."""
         self.has_discarded_input = False
-        """Whether the last working connection ended with input that was held back."""
+        """Whether the last working connection ended with held input. That rules out a fast failover."""
         self._next_ack_ms = 0
         self._last_ack: ServerEffect | None = None
         """The effect that sends the latest ACK. The next one replaces it if it is still the last effect."""
@@ -172,7 +172,7 @@ class PrimaryLink:
         self._term = self._markers.promised
         self._proof = LinkProof(self._context, None)
         self._set_state(LinkState.CONNECTING)
-        self._last_input_ms = self._context.keyspace.steady_ms + delay_ms
+        self._last_input_ms = self._context.keyspace.steady_ms + delay_ms  # `repl-timeout` starts then
         self._context.effects.append(OpenPrimaryLink(self.link_id, self.host, self.port, delay_ms))
 
     def opened(self) -> None:
@@ -200,12 +200,14 @@ class PrimaryLink:
                 login=login.commands,
                 is_failover=self._failover.state is FailoverState.IN_PROGRESS,
                 node_id=me.id if me is not None else "",
+                # PSYNC is refused if these IDs are not the primary's, so a made-up shard ID is omitted.
                 primary_id=primary.id if primary is not None else "",
                 shard_id=primary.shard_id if primary is not None and not primary.has_made_up_shard else "",
                 cluster_databases=config.cluster_databases,
                 has_whole_databases=config.cluster_whole_databases,
                 term=str(self._term or ""),
                 stamp=self._offered_stamp(),
+                # Our earlier replication IDs, by which a restarted primary tells whether we are ahead of it.
                 ancestry=self._positions.offer() if primary is not None else b"",
             )
         )
@@ -453,6 +455,7 @@ class PrimaryLink:
                 self._begin_partial_resync(replid, fork)
             case Failed(reason, refused_sync):
                 if refused_sync:
+                    # Note whether our data is newer than the primary's files, and abort a FAILOVER to it.
                     self._stamps.sync_refused(reason)
                     self._failover.refused()
                 if self.link_id:  # otherwise this node is a primary again
@@ -464,29 +467,31 @@ class PrimaryLink:
         `replid` is None if +CONTINUE names no ID. `fork` is the last offset of the former ID, if it names
         that.
         """
-        self._failover.agreed()
+        self._failover.agreed()  # if our PSYNC was part of a FAILOVER, this answer completes it
         history = self._stream.history
         self._context.log(Level.NOTICE, "Successful partial resynchronization with master.")
         self._stream.keep_backlog()
+        # Tell the dataset's list of replication IDs first, while `history` still has the old one.
         self._positions.resumed(replid or history.replid, fork)
         if replid is not None and replid != history.replid:
             history.shift(replid)
-            self._psync_server.disconnect_replicas()
+            self._psync_server.disconnect_replicas()  # so that our own replicas learn the new ID
         self._connected()
 
     def _connected(self) -> None:
         """Complete a full sync or a partial resync: reset the back-off, and send the first ACK."""
         self._set_state(LinkState.CONNECTED)
+        # In a cluster of a single shard, a replica serves no reads before its first sync.
         if self._context.gates.first_sync_ms is None:
             self._context.gates.first_sync_ms = self._context.keyspace.steady_ms
-        self._last_copy.synced()
-        self._stamps.synced()
+        self._last_copy.synced()  # may schedule a BGSAVE, if the old dataset was saved aside
+        self._stamps.synced()  # our data no longer counts as that of our own, possibly old, files
         self._retry_ms = FIRST_RETRY_MS
         self.last_seen_ms = self._context.keyspace.steady_ms
         self.acknowledge()
 
     def _begin_full_sync(self, replid: str, offset: int) -> None:
-        self._failover.agreed()
+        self._failover.agreed()  # if our PSYNC was part of a FAILOVER, this answer completes it
         self._context.log(Level.NOTICE, f"Full resync from master: {replid}:{offset}")
         self._set_state(LinkState.SYNC)
         self.incoming = self._new_receiver(replid, offset)

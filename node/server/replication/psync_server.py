@@ -86,6 +86,7 @@ class PsyncServer:
         self._stamps.advance()  # a snapshot must show it if this node has gone on from older files
         if history.continues(replid, offset):
             reply = b"+CONTINUE %b" % history.replid.encode() if replica.knows_second_id else b"+CONTINUE"
+            # A Shoal also gets the last offset of the former ID, to know which writes belong to which ID.
             if replica.reads_fork and replica.knows_second_id and replid != history.replid:
                 reply += b" %d" % (history.second_offset - 1)
             self._attach(replica)
@@ -128,6 +129,7 @@ class PsyncServer:
         if replica.node_id or replica.term is not None:  # any other replica is outside the cluster
             require_member(self._context, replica.session, replica.node_id, "NOMASTERLINK")
         if replica.timeline.stamp and self._stamps.must_yield_to(replica.timeline):
+            # The cluster then makes this primary stand aside, so that the replica can take over.
             self.tell_cluster(ReplicaAhead(replica.node_id, replica.timeline.stamp))
             raise CommandError(REPLICA_IS_AHEAD)
         if expected and (cluster is None or cluster.view.myself.id != expected):
@@ -268,6 +270,7 @@ class PsyncServer:
         for replica in list(stream.attached):
             self._enforce_limits(replica, steady_ms)
         is_ping_due = steady_ms - self._last_ping_ms >= config.repl_ping_replica_period * 1000
+        # A replica only forwards its primary's PINGs. A failover or a shutdown freezes the offset.
         if is_ping_due and stream.is_origin and not stream.is_frozen:
             self._last_ping_ms = steady_ms
             stream.forward(PING)

@@ -118,6 +118,7 @@ class Stamps:
         timeline = self._history.timeline
         if is_promotion:
             self._inherited = self._last_marker
+        # A stamp would advance the offset, which a failover or a shutdown freezes.
         if cluster is None or not self._is_stamping or self._stream.is_frozen:
             return
         if cluster.view.refuses_psync or (
