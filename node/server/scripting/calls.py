@@ -116,7 +116,7 @@ class ScriptCalls:
             return error.with_traceback(None)  # or it would form a cycle with the caller's frame
         propagation = self._runner.propagation
         timer = self._runner.timer
-        propagation.targets = run.targets
+        propagation.targets = run.targets  # the AOF, the replicas or both, as `redis.set_repl` has chosen
         began_ns = timer.started_ns
         try:
             reply = self._runner.run(self.session, entry, argv)

@@ -227,7 +227,7 @@ class ScriptDebugger:
             case b"m" | b"maxlen":
                 self._set_max_bytes(argv)
             case b"r" | b"redis" if len(argv) > 1:
-                self.steps = True
+                self.steps = True  # so that the command and its reply are shown
                 self._calls.call(tuple(argv[1:]))
                 self.steps = False
             case b"p" | b"print":

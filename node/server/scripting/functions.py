@@ -149,7 +149,7 @@ class Functions:
     def _store(self, libraries: dict[bytes, Library]) -> None:
         """Make these the server's libraries, and put their sources in the keyspace."""
         self._keyspace.functions = tuple(library.code for library in libraries.values())
-        self._keyspace.changes += 1
+        self._keyspace.changes += 1  # so that the command is propagated, and counts for the save points
         self._index(libraries)
 
     def _index(self, libraries: dict[bytes, Library]) -> None:
@@ -208,6 +208,7 @@ class Functions:
         for registered in found:
             if registered.name.lower() in taken:
                 raise CommandError(b"ERR Function " + registered.name + b" already exists", is_conflict=True)
+        # Build them again: the interpreter sets their callbacks only after the library has run.
         library.functions = {registered.name: self._function(registered) for registered in found}
         return library
 

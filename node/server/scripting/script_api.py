@@ -53,6 +53,7 @@ class ScriptApi:
         except (ImportError, OSError) as error:
             text = f"ERR cannot load the code of Lua, which scripts need (the Python package lupa): {error}"
             raise CommandError(text) from None
+        # With the directive `emulate`, scripts see the version and the Lua API of that release.
         emulation = self._context.gates.emulation
         release = None if emulation is None else emulation.release
         version = REDIS_VERSION if release is None else release.redis_version

@@ -57,6 +57,7 @@ class ScriptRun:
             caller.time_us = None
         session.db = caller.db
         session.resp = 2
+        # Each of the assignments recomputes the session's flags, so they are skipped if nothing differs.
         if (
             session._user is not caller._user  # the properties cost three times as much
             or session.restricted is not caller.restricted

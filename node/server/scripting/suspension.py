@@ -192,7 +192,7 @@ class Suspension:
         keyspace.now_ms = self._now_ms
         session.time_us = None  # a script may be waiting for TIME to advance; its keys still do not expire
         others_writes = propagation.take_unit()
-        tracking.running = session
+        tracking.running = session  # the invalidations that it causes for its own client follow its reply
         with Replaying(keyspace, self._is_replaying):
             outcome = worker.switch()
         tracking.running = None
@@ -217,7 +217,7 @@ class Suspension:
         self._context.gates.is_script_suspended = False
         runner.finish_blocked(session, NO_REPLY if session.closing else reply)
         session.end_suspension(reply)
-        self._on_end()
+        self._on_end()  # a replica now applies what its primary has sent in the meantime
 
     def _save_state(self) -> None:
         """Set aside the command's recorded changes and its time."""
