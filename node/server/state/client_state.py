@@ -1,6 +1,6 @@
 """The optional states of a client: muted, blocked, subscribed or tracking keys.
 
-A `Session` holds these records. The other modules of this package act on them.
+A `Session` holds these records. Most of the code that acts on them is in `clients/`.
 """
 
 from __future__ import annotations

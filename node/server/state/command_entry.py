@@ -182,6 +182,7 @@ class CommandEntry:
     def slot(self, argv: Sequence[bytes]) -> int:
         """Return the slot of a command's keys or shard channels, or ANY_SLOT or SEVERAL_SLOTS."""
         count_at = self.count_position
+        # With a `numkeys` of 1, the only key follows it, which saves the general search.
         position = count_at + 1 if count_at and argv[count_at] == b"1" else self.key_position
         if 0 < position < len(argv):
             return key_slot(argv[position])

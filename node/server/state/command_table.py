@@ -63,7 +63,7 @@ class CommandTable:
             entry
             for entry in self.all_entries
             if (entry.nanoseconds and any(entry.histogram_ns))
-            or entry.histogram_ns[0]
+            or entry.histogram_ns[0]  # the calls that took no measurable time
             or entry.rejected_calls
             or entry.failed_calls
         ]
@@ -115,6 +115,7 @@ class CommandTable:
             if entry is None:
                 shown = _quoted(argv[1], _MAX_QUOTED_LENGTH)
                 raise CommandError(b"ERR unknown subcommand %b. Try %b HELP." % (shown, name.upper()))
+        # The limit keeps clients from growing the table with ever new spellings.
         elif argv[0] not in self.entries and len(self.entries) < 4 * len(COMMANDS):
             self.entries[argv[0]] = entry  # so that compiled code finds this spelling too
         if not entry.min_args <= len(argv) <= entry.max_args:

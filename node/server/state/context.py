@@ -53,7 +53,7 @@ def _raise_stopped(place: str, error: BaseException) -> NoReturn:
 
 
 class ServerContext:
-    """Configuration, dataset, clients and pending effects. Only `host`, `cluster` and callbacks change."""
+    """Configuration, dataset, clients and pending effects. None is replaced, so parts may keep them."""
 
     def __init__(
         self, config: Config, gates: Sequence[Gate], rng: Random, clock_ns: Callable[[], int], now_ms: int

@@ -84,7 +84,7 @@ class Interceptor(Protocol):
 
 
 def has_keys_in_flight(gates: Gates) -> bool:
-    """The only `when` that may read `migrating_keys`. See `Gates.set_migrating_keys`."""
+    """Whether MIGRATE has keys in flight. No other `when` may read them: see `Gates.set_migrating_keys`."""
     return bool(gates.migrating_keys)
 
 
@@ -242,6 +242,7 @@ class Gates:
             session.closed_gates = self._closed_by_flags.get(conditions)
             if session.closed_gates is None:
                 session.closed_gates = ~sum([bit for bit, holds in self._of_clients if not holds(session)])
+                # Other values, such as a transaction, may differ for each client, and would grow the cache.
                 if _FLAG_TYPES.issuperset(map(type, conditions)):
                     self._closed_by_flags[conditions] = session.closed_gates
         return session.closed_gates

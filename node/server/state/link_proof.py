@@ -193,6 +193,7 @@ def require_member(
         return
     view = context.cluster.view
     secret = _first_secret(context)
+    # Without a proof, it passes only if we have no secret, or the bus shows a member too old to prove it.
     if secret and not any(
         node.lacks_link_proof and sender in ("", node.id) and view.has_live_link(node)
         for node in view.others()

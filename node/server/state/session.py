@@ -242,7 +242,7 @@ class Session(Call, ClientConditions):
         self._has_silent_command = self._reads_replica = self._is_link = self._follows_redirects = False
         self._update_flags()
         if self.must_authenticate:
-            self.parser.restrict(True)
+            self.parser.restrict(True)  # lower limits on its input, until it has logged in
 
     def reset(self) -> None:
         """RESET: return to the state of a new connection."""
@@ -374,7 +374,7 @@ class Session(Call, ClientConditions):
         self.unreceived_pops.latest.append(number)
 
     def permitted_as(self, spec: CommandSpec) -> CommandSpec:
-        """Return the command whose ACL rules decide about this one."""
+        """Return the command whose ACL rules apply. A node's query for all shards may count as PSYNC."""
         return spec
 
     def require_permission(self, name: str, permission: str) -> None:
