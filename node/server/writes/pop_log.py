@@ -203,7 +203,7 @@ class PopLog(KeyObserver):
         else:
             texts = argument.removeprefix(RECEIPT).split(b",")
             self._forget([int(text) for text in texts if text.isdigit() and len(text) < 20])
-        self._propagation.flush()
+        self._propagation.flush()  # the writes before it must reach the AOF first
         if self._aof.is_recording:
             self._aof.pending.append(_command(argument))
 

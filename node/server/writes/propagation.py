@@ -125,6 +125,7 @@ class Propagation(KeyObserver):
 
     def flush(self) -> None:
         """Send the writes of finished commands."""
+        # The compiled event loop may have sent writes by itself. The offset and the backlog need those first.
         if self.catch_up is not None:
             catch_up = self.catch_up
             self.catch_up = None

@@ -21,7 +21,7 @@ _FIELDS_EXPIRE_SINCE = (9, 0)
 
 
 class ReplicaState(Enum):
-    """The values are the states that INFO reports."""
+    """How far a replica's sync has come. INFO reports the values, except for that of AWAITING_ACK."""
 
     INTRODUCED = "handshake"
     PREPARING = "wait_bgsave"

@@ -83,10 +83,11 @@ class ReplicationStream:
         `operations` has the database and the bytes of each write, and `rendered` is their joined form. SELECT
         is added where the database changes.
         """
+        # Several writes may have SELECTs between them, so the selector must learn the last database.
         if len(operations) > 1 or operations[0][0] != self._selector.database:
             rendered = self._selector.take(operations, rendered)
         self.forward(rendered)
-        self.needs_marker = True
+        self.needs_marker = True  # in durable mode, the next marker must cover these writes
 
     def forward(self, data: bytes) -> None:
         """Append raw bytes. Replicas that are behind will read them from the backlog."""
