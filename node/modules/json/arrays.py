@@ -291,8 +291,15 @@ def json_arrpop(call: Call, key: bytes, *arguments: bytes) -> Reply:
     if has_elements or path.is_legacy:
         call.db.changed(key, "json.arrpop")
         if has_format:  # a replica of Redis would refuse it
-            call.propagate(b"JSON.ARRPOP", key, *arguments)
+            call.propagate(b"JSON.ARRPOP", key, *_without_option_name(arguments))
     return reply
+
+
+def _without_option_name(arguments: tuple[bytes, ...]) -> tuple[bytes, ...]:
+    """Put a dot before the legacy path `format`, which a replay of JSON.ARRPOP would take for the option."""
+    if arguments and arguments[0].upper() == b"FORMAT":
+        return (b"." + arguments[0], *arguments[1:])
+    return arguments
 
 
 def json_arrtrim(call: Call, key: bytes, written: bytes, first: bytes, last: bytes, *ignored: bytes) -> Reply:

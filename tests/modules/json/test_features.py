@@ -100,6 +100,16 @@ def test_a_replica_gets_the_effects_of_scripts_transactions_and_newer_options():
     assert not {b"FPHA", b"FORMAT"} & set(primary.take_aof().split())
 
 
+def test_a_replica_pops_from_a_member_that_has_the_name_of_the_option():
+    primary, replica = Node(1), Node(2)
+    catch_up = replica.follow(primary)
+    primary("JSON.SET", "k", "$", '{"format":[1,2]}')
+    catch_up()
+    assert primary("JSON.ARRPOP", "k", "FORMAT", "STRINGS", "format", 0) == b"1"
+    catch_up()
+    assert replica("JSON.GET", "k") == b'{"format":[2]}'
+
+
 def fill(node, number):
     rows = [{"id": each, "name": "x" * 50} for each in range(20_000)]
     node.ask("JSON.SET", "{tag}large", "$", json.dumps({"rows": rows}), "NX")
