@@ -10,5 +10,5 @@
 - A disk that hangs: `disk_monitor.py`, and the timeouts in `disk.py`.
 
 Writes go through `disk.py`, where tests inject faults. The formats are in `node/persistence`. This package
-may import `node.runtime.process` and all pure packages.
+may import `node.runtime.process`, `node.runtime.system` and all pure packages.
 """

@@ -71,7 +71,7 @@ class AppendOnlyFile:
         directory.make_directory()
         server.aof.record(AofMode.ON, recording=True)
         if directory.manifest.is_empty:
-            server.aof.state = AofMode.WAITING
+            server.aof.state = AofMode.WAITING  # makes this a first rewrite, which sets ON again
             AofRewrite(server, directory, self.appender).run_now()
             assert directory.manifest.base is not None
             self.log.notice(f"Creating AOF base file {directory.manifest.base.name} on server start")
@@ -118,7 +118,7 @@ class AppendOnlyFile:
         self.appender.tick()
         self._limit_unwritten()
         if self._rewrite is not None:
-            self._rewrite.tick()
+            self._rewrite.tick()  # fails it if its snapshot holds too much memory
         elif self.server.aof.rewrite_scheduled or self._has_grown():
             self.begin_rewrite(None)
 
@@ -278,18 +278,18 @@ class AppendOnlyFile:
             self.log.warning(f"Can't rewrite append only file in background: {error}")
             aof.rewrite_error = error.strerror or str(error)
             aof.failed_rewrites += 1
-            aof.rewrite_scheduled = aof.state is AofMode.WAITING
+            aof.rewrite_scheduled = aof.state is AofMode.WAITING  # a first rewrite is retried
             return False
         self._rewrite = rewrite
         if writer.is_process:
-            score_writer(self.server, writer.pid, self.log)
+            score_writer(self.server, writer.pid, self.log)  # for `oom-score-adj`
         aof.rewrites += 1
         self.server.statistics.snapshots_begun += 1
         self.server.statistics.last_writer_start_us = writer.start_us
         aof.rewriting_since = self.directory.disk.system.steady_ms() // 1000
         self.log.notice(f"Background append only file rewriting started by {describe(writer)}")
         if hint := data_hint(self.server.keyspace, as_rdb=self.server.config.aof_use_rdb_preamble):
-            self.log.notice(hint)
+            self.log.notice(hint)  # names the servers that could not load the file
         self._start_soon(lambda: self._run(rewrite))
         return True
 

@@ -101,7 +101,7 @@ class AofLoader:
             server.end_loading()
         keyspace.changes = 0
         server.rdb.changes_saved = 0
-        server.rdb.is_older_than_load = True
+        server.rdb.is_older_than_load = True  # no change is counted, yet the RDB file may lack this data
         server.rdb.keys_loaded = len(keyspace)
 
     def _is_last_written(self, file: ManifestEntry) -> bool:
@@ -154,6 +154,7 @@ class AofLoader:
                 while chunk := file.read(bytes_to_load(config)):
                     if not size and chunk.startswith(SIGNATURES):
                         self._log.notice("Reading RDB base file on AOF loading...")
+                        # Expired keys stay for now, because later commands may extend their lives.
                         rdb = RdbLoader(keyspace, keep_expired=True, verify_checksum=config.rdbchecksum)
                     size += len(chunk)
                     self._server.rdb.count_loaded(len(chunk))
@@ -198,7 +199,7 @@ class AofLoader:
             argv = waiting[0]
             start = cursor.committed
             # After the commands that run are removed, `commands[-1 - len(waiting)]` is the last of them.
-            if (errors := cursor.run_compiled(waiting)) is None:
+            if (errors := cursor.run_compiled(waiting)) is None:  # no compiled handler takes `argv`
                 waiting.popleft()
                 errors = self._run(cursor, argv, commands[-1 - len(waiting)][1])
             else:

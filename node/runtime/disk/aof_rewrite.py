@@ -70,11 +70,12 @@ class AofRewrite:
         """Do steps 2 to 4 in the background. Returns False if the rewrite was aborted."""
         try:
             await self._base.write(self._server.config)
+            # The base lacks the keys that have migrated. nodes.conf, which says where to, goes first.
             await self._directory.disk.sync_nodes_file_in_background()
             if not self._is_aborted:
                 self._base.rename(self._directory.path(self._next_base.name))
                 self._replace_manifest()
-                self._limit.succeeded()
+                self._limit.succeeded()  # forgets the attempts that have held too much memory
         except OSError:
             if not self._is_aborted:
                 raise

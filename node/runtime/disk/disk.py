@@ -203,7 +203,8 @@ class Disk:
     def sync_nodes_file(self, *, with_timeout: bool = True) -> None:
         """Make nodes.conf durable before data that was written after it, while blocking the node.
 
-        A failure is retried later, and must not keep the data from being saved.
+        Otherwise a power failure could keep the deletions of MIGRATE, but lose the record of where the keys
+        went. A failure is retried later, and must not keep the data from being saved.
         """
         sync = self.nodes_file_sync()
         if sync is None:

@@ -37,7 +37,7 @@ class DiskMonitor:
     def tick(self) -> None:
         """Let the watch judge the pending fsyncs, and start a probe if one is due."""
         if self._server.loading:
-            return
+            return  # at startup, the node waits for its disk without a timeout
         now_ms = self._disk.system.steady_ms()
         self._watch.timeout_ms = self._server.config.cluster_node_timeout
         self._watch.advance(now_ms)

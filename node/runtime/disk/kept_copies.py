@@ -98,7 +98,7 @@ class KeptCopies:
             lambda writer_pid: temporary,
             incremental_fsync=config.rdb_save_incremental_fsync,
         )
-        server.keyspace.copies.add(file, CopyJob.SAVE)
+        server.keyspace.copies.add(file, CopyJob.SAVE)  # so eviction ignores its memory
         return file
 
     async def _write(self, request: KeepDataset, keys: int, file: SnapshotFile, path: Path) -> None:

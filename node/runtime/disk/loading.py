@@ -47,6 +47,7 @@ async def load_at_startup(server: Server, log: Log, aof: AppendOnlyFile, saved: 
     stop = saved.clean_stop if saved is not None else None
     if server.config.appendonly:
         await _load_in_slices(AofLoader(server, aof.directory, log).run(), server, system)
+        # Continue at the offset of the clean stop, if the files match its record.
         server.replication.files_loaded(stop, is_replica=is_replica)
         try:
             aof.open_at_start()
@@ -56,7 +57,8 @@ async def load_at_startup(server: Server, log: Log, aof: AppendOnlyFile, saved: 
         loading = _load_last_snapshot(server, log, aof.directory.disk, stop, is_replica=is_replica)
         await _load_in_slices(loading, server, system)
         server.replication.files_loaded(stop, is_replica=is_replica)
-    # The files of Redis or Valkey may record an unfinished import of slots.
+    # The files of Redis or Valkey may record an unfinished import of slots. With a nodes.conf,
+    # `join_cluster` deals with its keys instead.
     for handoff in server.replication.loaded_imports if saved is None else ():
         log.warning(
             f"The files were saved during an import of the slots {format_ranges(handoff.slots)}."
@@ -65,7 +67,7 @@ async def load_at_startup(server: Server, log: Log, aof: AppendOnlyFile, saved: 
     # Continue the records of the data's age and of its replication IDs, by which nodes compare their copies.
     server.replication.stamps.files_loaded()
     server.replication.positions.files_loaded()
-    system.freeze_existing_objects()
+    system.freeze_existing_objects()  # the garbage collector never scans the loaded data
 
 
 def _load_last_snapshot(
@@ -89,6 +91,7 @@ def _load_last_snapshot(
     # The auxiliary fields have the pops that no client has acknowledged, and the keys of unanswered MIGRATEs.
     server.pop_log.load(loader.auxiliary)
     server.doubt_log.load(loader.auxiliary)
+    # Continue the file's replication history, so that a partial resync may follow.
     server.replication.resume(loader.auxiliary, is_replica=is_replica, stop=stop)
     for index, key in loader.expired:
         server.propagation.send_to_replicas([(b"DEL", key)], index)

@@ -39,6 +39,7 @@ class NodesFile:
         self._locked_fd = -1
         """The open descriptor of the current file, which holds the lock."""
         self._reserves = Reserves(path, disk)
+        """Preallocated files, into which a save goes when the disk is full."""
         self._is_padded = False
         """Whether the current file is a former reserve, because the disk was full."""
         self._saves = 0
@@ -82,7 +83,7 @@ class NodesFile:
         data = format_config(saved, tls_cluster=self._tls_cluster)
         temporary = self.path.with_name(f"{self.path.name}.tmp-{os.getpid()}")
         if self._is_padded:
-            self._reserves.recycle_nodes_conf()
+            self._reserves.recycle_nodes_conf()  # a hard link keeps the old file as a reserve
         try:
             self._replace(self.disk.create(temporary), temporary, data, fsync=fsync)
         except OSError as error:

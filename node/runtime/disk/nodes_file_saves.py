@@ -175,6 +175,7 @@ class NodesFileSaves:
         restart, the node reports the keys as missing instead of redirecting.
         The rule: nodes.conf becomes durable no later than the data written after it.
         """
+        # After CLUSTER RESET, `_save` first replaces the data files, and that calls this method.
         if self.is_due and not self.cluster.has_obsolete_files:
             self._save()
         return self.file.sync_later()

@@ -58,9 +58,9 @@ class RdbSaver:
         """Take a snapshot for `run` to write. On failure, reply to `waiting` and return None.
 
         The final save at shutdown (`is_last`) names its temporary file after the node's pid, not the
-        writer's.
+        writer's, as in Redis, where that save has no child process.
         """
-        self.server.statistics.snapshots_begun += 1
+        self.server.statistics.snapshots_begun += 1  # `total_forks` in INFO
         if self.server.rdb.in_progress_since is not None:
             self._reply(waiting, CommandError("ERR Background save already in progress"))
             return None
@@ -83,7 +83,7 @@ class RdbSaver:
         self._limit = CopyLimit(server.context, CopyJob.SAVE)
         writer = self._running.writer
         if writer.is_process:
-            score_writer(server, writer.pid, self.log)
+            score_writer(server, writer.pid, self.log)  # for `oom-score-adj`
         server.statistics.last_writer_start_us = writer.start_us
         self.log.notice(f"Background saving started by {describe(writer)}")
         self._log_portability()
@@ -112,6 +112,7 @@ class RdbSaver:
         reply: Reply = CommandError(GIVEN_UP)
         try:
             await save.write(self.server.config)
+            # The file lacks the keys that have migrated. nodes.conf, which says where to, goes first.
             await self.disk.sync_nodes_file_in_background()
             # Each wait may have let `abort` end this save.
             if self._running is save:
@@ -210,7 +211,11 @@ class RdbSaver:
         return True
 
     def _tell_cluster(self) -> None:
-        """Let the replicas know that our files will reach the current replication offset."""
+        """Let the replicas know that our files will reach the current replication offset.
+
+        If this process dies, a replica that is behind that offset lets it restart, and does not take over
+        early.
+        """
         if self.server.cluster is not None:
             self.server.cluster.snapshot_taken()
 
@@ -239,10 +244,10 @@ class RdbSaver:
         self.server.gates.last_save_ok = True
         state.last_save_seconds = now - started
         state.changes_saved = changes
-        state.is_older_than_load = False
+        state.is_older_than_load = False  # the file now has what was loaded from the AOF
         state.last_save_copied = copied
         state.saves += 1
-        self._limit.succeeded()
+        self._limit.succeeded()  # forgets the attempts that have held too much memory
         self.log.notice("DB saved on disk")
 
     def _failed(self, error: OSError) -> None:

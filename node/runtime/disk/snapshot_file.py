@@ -18,6 +18,7 @@ from shoal.node.server.config.config import Config
 from shoal.node.server.state.copy_limit import CopyLimit
 
 MAX_PART_BYTES = 256 * 1024
+"""A larger slice goes to the writer in parts, each of which `enforce` counts as progress."""
 
 SYNC_EVERY_BYTES = 4 * 1024 * 1024
 """The fsync interval with `rdb-save-incremental-fsync` or `aof-rewrite-incremental-fsync`."""
@@ -142,9 +143,9 @@ class SnapshotFile:
         """Stop the writer, and close the temporary file. This may be called more than once."""
         self._unsent.clear()
         if self._has_started:
-            self.writer.kill()
+            self.writer.kill()  # if `write` still waits for it, that gets OSError
         else:
-            self.writer.dismiss()
+            self.writer.dismiss()  # also reaps it, since no task waits for it
         if self._fd >= 0:
             self._disk.close(self._fd)
             self._fd = -1
