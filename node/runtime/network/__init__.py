@@ -10,5 +10,6 @@
 - Outbound connections: `dial.py`, and `resolver.py` for host names.
 - TLS: `tls/`. Limits before authentication: `unknown_peers.py`.
 
-May import `runtime.process`, `runtime.disk` and the pure packages.
+May import the pure packages, and in `runtime`: `process`, `disk`, `native`, `system.py`, `periodic.py` and
+`idle_mode.py`.
 """

@@ -59,7 +59,7 @@ class Dialing:
         self._routes = deque(routes)
         self.error = f"no address of {host} accepts connections"
         self.is_refused = False
-        """Whether any address has refused the connection."""
+        """Whether any address has refused the connection, a sign that the peer's process has exited."""
 
     def try_next(self) -> socket.socket | None:
         """Begin to connect. The socket becomes writable with the result. None if no route is left."""

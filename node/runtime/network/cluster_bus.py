@@ -173,7 +173,7 @@ class Bus:
                 self._send_packets(link.id, packet)
 
     def link_buffer(self, link_id: int) -> LinkBuffer:
-        """The send buffer of a link, for CLUSTER LINKS."""
+        """The send buffer of a link, for CLUSTER LINKS. Its allocated and used sizes are given as equal."""
         link = self.links.get(link_id)
         return LinkBuffer(len(link.unsent), len(link.unsent)) if link is not None else LinkBuffer()
 

@@ -121,7 +121,8 @@ class Exchange:
 
     `request.is_repeat` means that the target has replaced an earlier one, from which it may have the keys.
     `request.required_id`, if set, is the node ID that the target must have. `request.doubts` is an encoded
-    command that tells the target which of the keys are in doubt.
+    command that tells the target which of the keys are in doubt. `pads_listpacks` selects the form of
+    listpacks that Redis up to 8.2 reads.
     """
 
     def __init__(

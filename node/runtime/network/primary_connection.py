@@ -155,7 +155,7 @@ class PrimaryConnection:
                 return
             keys = self._received(link, data)
             if keys:
-                await after_loading(self.server.config, keys, self._system)
+                await after_loading(self.server.config, keys, self._system)  # applies `key-load-delay`
 
     async def _stream(self, link: int, sock: socket.socket) -> None:
         """Let the reactor read the replication stream, until it ends. Waking a task would cost far more."""
@@ -186,6 +186,7 @@ class PrimaryConnection:
             primary_link = self.server.replication.link_by_id(link)
             if primary_link is None or not self._apply(primary_link, data):
                 return False
+            # Applying the piece may have dropped this connection.
             is_steady = primary_link.link_id == link and not self.awaits_save()
             return SteadyStream(primary_link, sock, end) if is_steady else True
 
@@ -200,6 +201,7 @@ class PrimaryConnection:
     def _apply(self, primary_link: PrimaryLink, data: bytes) -> bool:
         """Apply a piece of the stream. Return whether only output is left for the end of the turn."""
         had_effects = bool(self.server.effects)
+        # `received` returns True if the piece has only changed keys and asked for acknowledgments.
         if not primary_link.received(data) or had_effects:
             return False
         if self.server.effects:

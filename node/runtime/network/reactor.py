@@ -122,9 +122,9 @@ class Reactor:
         self.bus_fd = NO_BUS
         self.serve_bus: Callable[[], bool] = lambda: True
         """Called while `bus_fd` is readable. Returns True if it has done no more than answer pings."""
-        server.context.has_hung_up = self._has_hung_up
+        server.context.has_hung_up = self._has_hung_up  # a held command of such a client is dropped
         self._event_loop: EventLoop | None = None
-        if HAS_EPOLL and poller is None and server.native_input is not None:
+        if HAS_EPOLL and poller is None and server.native_input is not None:  # None in pure Python
             self._event_loop = EventLoop(self, server.native_input)
 
     async def run(self) -> None:
@@ -291,7 +291,7 @@ class Reactor:
         if server.durable is not None:  # an effect may have turned it on
             server.durable.perform_with_markers(self.node.perform_effects)
         if server.tracking.to_broadcast:
-            server.tracking.broadcast()
+            server.tracking.broadcast()  # the invalidations of CLIENT TRACKING with BCAST
         is_steady = server.durable is None or server.durable.allows_quick_turns
         self.allows_quick_turns = is_steady and not self.is_idle
         if server.import_replies.held:  # each `sort_output` holds back the replies that await replicas
@@ -310,15 +310,16 @@ class Reactor:
         if self.muted:
             self._unmute()
         if server.client_eviction.touched:
-            server.client_eviction.enforce()
+            server.client_eviction.enforce()  # closes the largest clients, for `maxmemory-clients`
             self.node.perform_effects()
         if get_count()[0] > END_OF_TURN_THRESHOLD:
-            self._system.collect_young()
+            self._system.collect_young()  # now that the turn's temporary objects are gone
         if self._alarm is not None:  # the turn of another task may have made a job due
             self._set_alarm(self._alarm)
 
     def has_memory_to_release(self) -> bool:
         """Whether quick turns may have piled up propagated writes, data to be freed or young objects."""
+        # If so, the compiled loop makes its next turn a full one.
         keyspace = self.server.keyspace
         is_freeing = bool(keyspace.discarded or keyspace.discarded_values)
         return keyspace.is_propagating or is_freeing or get_count()[0] > END_OF_TURN_THRESHOLD
@@ -361,7 +362,7 @@ class Reactor:
         """Handle a partial send: wait until the socket is writable, or close a client over its limit."""
         session = connection.session
         if self.server.client_eviction.limit:
-            self.server.client_eviction.touched.add(session)
+            self.server.client_eviction.touched.add(session)  # to be measured for `maxmemory-clients`
         if exceeds_unauthenticated_limit(session):
             self._close(connection)
         elif not connection.awaits_writable:
@@ -456,6 +457,7 @@ class Reactor:
         is_waiting = session.blocked is not None and not _outlasts_input(session)
         if connection.at_eof or is_waiting or session.upstream is not None or _is_done(session):
             self._close(connection)
+            # A script that has stopped in the debugger of this client (SCRIPT DEBUG) runs on now.
             if session.debugs_scripts and self.server.suspension.wants_turn:
                 self.server.suspension.resume()  # or the rest of this turn's commands would get BUSY
         else:
@@ -555,6 +557,7 @@ class Reactor:
 
     def close_quitting(self) -> bool:
         """Close the clients in `Server.closing` as far as they are at rest. Return whether all were."""
+        # The compiled loop calls this after a quick turn, and leaves any others to `finish_turn`.
         closing = self.server.closing
         while (
             closing

@@ -111,7 +111,7 @@ class SharedPort:
         """
         while True:
             if not self._enter_rank():
-                self._accept(listening)
+                self._accept(listening)  # it may be our turn if no other node is fit either
             elif self._is_tls:  # handshakes are tasks too, so a task cannot outrun them
                 await trio.lowlevel.wait_readable(listening)
                 if self._enter_rank() and self._accept(listening):

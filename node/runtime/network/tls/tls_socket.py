@@ -76,7 +76,7 @@ class TlsSocket(ssl.SSLSocket):
         sent = 0
         try:
             sent = self.write(data)
-            if sent == RECORD_BYTES:
+            if sent == RECORD_BYTES:  # `write` returns after each record, so there may be more
                 with memoryview(data) as view:
                     while sent < min(len(view), MAX_BYTES_PER_SEND):
                         sent += self.write(view[sent:])
