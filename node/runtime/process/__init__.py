@@ -7,5 +7,5 @@
 - Commands from other packages: `plug_ins.py`.
 - Files that move while the node runs: `installation.py`, `held_file.py`, `working_directory.py`.
 
-May import the pure packages, but nothing else in `runtime`.
+May import the pure packages. From the rest of `runtime`, it takes only `IdleMode` and two errors of `disk`.
 """

@@ -47,5 +47,8 @@ def both_ms() -> tuple[int, int]:
 
 
 def settings() -> tuple[int, int | None, int]:
-    """The arguments of `simulate`, and how many nanoseconds the steady clock is ahead of monotonic time."""
+    """The arguments of `simulate`, and how many nanoseconds the steady clock is ahead of monotonic time.
+
+    The compiled event loop needs them, because it reads the system's clocks itself.
+    """
     return _wall_ahead_ms, _stopped_ms, _STARTED_AHEAD_NS

@@ -50,6 +50,7 @@ class Defragmenter:
             await idle_mode.wait_for_activity(checked_ms)
             await trio.sleep(CHECK_SECONDS)
             checked_ms = steady_ms()
+            # These are the flushed keys and large values that are still being freed in the background.
             is_freeing = server.keyspace.discarded or server.keyspace.discarded_values
             if is_freeing or server.loading or server.cron_is_paused:
                 continue
