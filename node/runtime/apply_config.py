@@ -56,7 +56,7 @@ def register_node_hooks(
         apply_oom_score()
 
     config.on_change(["appendonly"], aof.apply_config)
-    config.on_change(["aof-disable-auto-gc"], aof.delete_history)
+    config.on_change(["aof-disable-auto-gc"], aof.delete_history)  # `no` deletes the files kept so far
     config.on_change(["loglevel"], lambda: log.set_level(config.loglevel))
     config.on_change(["log-format", "log-timestamp-format"], apply_log_format)
     config.on_change(["dir"], lambda: _apply_dir(config))
@@ -80,6 +80,7 @@ def register_tls_hooks(server: Server, log: Log, certificates: Certificates) -> 
 
     def apply_tls() -> None:
         check_cluster_ports(config)
+        # Without `cluster-port`, the bus port follows `port`, or with `tls-cluster`, `tls-port`.
         if config.cluster_enabled and bus_port_of(config) != bus_port:
             raise DirectiveError("the bus port would move: start the node with cluster-port to allow this")
         try:

@@ -74,7 +74,7 @@ class ClusterDriver:
             self._system.update_clocks(server.keyspace)
             queued = len(server.effects)
             if isinstance(event, MessageReceived) and is_light_publish(event.message):
-                server.cluster.relay(event)
+                server.cluster.relay(event)  # cheaper than a step: it says nothing about the cluster
             else:
                 server.cluster.step(event)
                 has_stepped = True
@@ -139,6 +139,7 @@ class ClusterDriver:
         cluster = self.server.cluster
         assert cluster is not None
         self._links = bus.links
+        # A thread that keeps this node looking alive to its peers while a long command blocks the ticks.
         self._heartbeat = Heartbeat(
             cluster.settings,
             bus.send_heartbeat,
@@ -155,8 +156,9 @@ class ClusterDriver:
                 if seconds < -LATE_SECONDS:
                     yield from (CHECKPOINT, CHECKPOINT)  # see `let_links_read`
                 yield from bus.read_ready()
-                saves.tick()
+                saves.tick()  # fails a save of nodes.conf whose background fsync hangs
                 self.cluster_event(Tick(self.is_quiescent))
+                # Give that thread a fresh header. It must not announce what nodes.conf does not have yet.
                 self._heartbeat.mark_served(saves.limit_to_saved(cluster.machine.header()))
                 self.on_tick()
                 yield CHECKPOINT
@@ -191,6 +193,6 @@ class ClusterDriver:
         if self._heartbeat is None:
             return
         self._heartbeat.stop()
-        header = saves.limit_to_saved(cluster.machine.header())
+        header = saves.limit_to_saved(cluster.machine.header())  # only what is on disk, or None
         if header is not None and self.server.is_primary:
             bus.send_last(encode_heartbeat(header))

@@ -61,7 +61,7 @@ class ClusterNodeRuntime(NodeRuntime):
         self.bus = Bus(self.cluster_driver, self.nursery, BusGuard(config, certificates, self.log))
         self._configure_bus()
         config.on_change(["cluster-link-sendbuf-limit", "bind-source-addr"], self._configure_bus)
-        config.on_change(["tls-cluster", "cluster-secret"], self.bus.drop_links)
+        config.on_change(["tls-cluster", "cluster-secret"], self.bus.drop_links)  # peers authenticate again
         # The compiled loop must not acknowledge the primary's stream while a save of nodes.conf is due.
         self.primary_connection.awaits_save = self._awaits_save
         self.upstream_connector = UpstreamConnector(self.reactor, certificates)
@@ -87,8 +87,8 @@ class ClusterNodeRuntime(NodeRuntime):
         """
         machine = self._join_cluster(saved, sockets.bus)
         self.reactor.add_bus(self.bus.fileno(), self.bus.serve)
-        self.server.link_buffer = self.bus.link_buffer
-        self.server.memory.bus_bytes = self.bus.unsent_bytes
+        self.server.link_buffer = self.bus.link_buffer  # for CLUSTER LINKS
+        self.server.memory.bus_bytes = self.bus.unsent_bytes  # for INFO memory
         report = self.cluster_driver.cluster_event
         self._hostname_lookups = HostnameLookups(machine, report, self.idle_mode, self.nursery)
         self.reactor.start_periodic(self._hostname_lookups.periodic)
@@ -134,7 +134,7 @@ class ClusterNodeRuntime(NodeRuntime):
         # In durable mode, this file tells whether the AOF has kept every write that this node confirmed.
         self._boot_note = BootNote(server, self.log, self.append_only.directory.disk, self.nodes_file.path)
         server.replication.markers.noted = self._boot_note.load()
-        cluster.data_loaded()
+        cluster.data_loaded()  # reports the slots that have keys, and runs the startup rules
         known = "No cluster configuration found" if saved is None else "Node configuration loaded"
         self.log.notice(f"{known}, I'm {cluster.view.myself.id}")
         for sock in listening:

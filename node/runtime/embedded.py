@@ -118,11 +118,12 @@ class ControlChannel:
                 host.is_asleep = conditions["paused"]
                 self._set_rules(conditions)
                 self._partition(unreachable := conditions["unreachable"])
+                # The nodes share one proxy port. Let a node with fewer faults accept its clients.
                 if self._shared_port is not None:
                     self._shared_port.note_faults(is_paused=host.is_asleep, unreachable=len(unreachable))
                 if not host.is_asleep:
-                    self._clock.apply(conditions["clock"])
-                self._resets.apply(conditions)
+                    self._clock.apply(conditions["clock"])  # may expire keys, so not during a pause
+                self._resets.apply(conditions)  # saves the setup or ends CLIENT PAUSE, if asked to
                 channel.write(b"\n")
 
     def _set_rules(self, conditions: Mapping[str, Any]) -> None:

@@ -73,6 +73,7 @@ class EmbeddedClock:
         ahead_ms = settings["ahead_ms"]
         set_ms = settings["set_ms"]
         since = settings["running_since"]
+        # With this flag, the cluster bus takes its Unix times from the steady clock, which stays real.
         self._server.context.has_test_clock = set_ms is not None or settings["follows"]
         if since is not None:
             passed_ms = round((time.clock_gettime(time.CLOCK_MONOTONIC) - since) * 1000)

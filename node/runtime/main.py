@@ -16,7 +16,7 @@ def import_node() -> None:
     for name in ("OPENBLAS_NUM_THREADS", "MKL_NUM_THREADS", "VECLIB_MAXIMUM_THREADS"):
         os.environ.setdefault(name, "1")
     # Imports create many objects and little garbage, so collections would only delay the start.
-    gc.disable()
+    gc.disable()  # until `tune_collector`
     if "shoal.node.runtime.startup" in sys.modules:  # a forked node
         return
     import shoal.node.runtime.startup  # noqa: F401

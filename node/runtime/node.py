@@ -138,10 +138,12 @@ class NodeRuntime:
         self.append_only = append_only
         self.aof_appender = append_only.appender
         self.snapshots = RdbSaver(server, log, append_only.directory.disk)
+        # Saves and reads the RDB file of a full sync that is not diskless.
         self.sync_files = DiskSyncIo(
             server, log, self.snapshots, append_only.directory.disk, self._start_task
         )
         self.kept_copies = KeptCopies(server, log, append_only.directory.disk, self._start_task)
+        """Saves a dataset to a file of its own before it is deleted, if it may be the last copy."""
         self._disk_monitor = DiskMonitor(server, append_only.directory.disk, self._start_task)
         self.shutdown = ShutdownSequence(
             server, log, self.snapshots, self.aof_appender.finish, self.stop, self._start_task
@@ -157,7 +159,8 @@ class NodeRuntime:
         self.config_saves: NodesFileSaves | None = None
         """None outside cluster mode."""
         self._boot_note: BootNote | None = None
-        """None outside cluster mode. In durable mode, it may keep a replica from confirming writes."""
+        """In durable mode, keeps a file (the *note*) that tells a restart that the AOF has every confirmed
+        write. While a wrong note cannot be deleted, the node confirms none. None outside cluster mode."""
 
     async def run(self, sockets: Sockets, certificates: Certificates, saved: SavedConfig | None) -> int:
         """Load the dataset, then serve until shutdown. Return the exit status.
@@ -174,17 +177,18 @@ class NodeRuntime:
             exit_with_owner()
         self.server.begin_loading()
         async with trio.open_nursery() as unguarded:
+            # An unexpected error in any task of this nursery ends the process at once, without unwinding.
             self.nursery = nursery = cast(trio.Nursery, GuardedNursery(unguarded, self.server.context.stop))
             self.reactor = Reactor(self.server, self, nursery)
             owner_clock = EmbeddedClock(self.reactor) if is_embedded else None
             self.migrations = MigrateConnections(self.server, self.reactor, nursery, certificates)
             self.primary_connection = PrimaryConnection(self.server, self.reactor, nursery, certificates)
-            self.append_only.run_with(nursery.start_soon)
+            self.append_only.run_with(nursery.start_soon)  # for its fsyncs and rewrites
             tls = TlsClients(self.reactor, certificates, self.log)
             self.listeners = ClientListeners(self.reactor, sockets, tls)
             register_node_hooks(self.server, self.log, self.append_only, self.listeners, self.oom_score)
             register_tls_hooks(self.server, self.log, certificates)
-            nursery.start_soon(certificates.watch_files)
+            nursery.start_soon(certificates.watch_files)  # reloads them when they change
             nursery.start_soon(self.reactor.run)
             self.reactor.start_periodic(self._cron)
             nursery.start_soon(Defragmenter(self.server).run, self.idle_mode)
@@ -280,7 +284,7 @@ class NodeRuntime:
             if not server.effects:
                 break
         if self._boot_note is not None:
-            self._boot_note.end_turn()
+            self._boot_note.end_turn()  # deletes a wrong note, or writes a missing one, before any reply
         if self.idle_mode.is_idle:
             self.idle_mode.update()
         cluster = server.cluster
@@ -326,6 +330,7 @@ class NodeRuntime:
                 self.bus.close(effect)
             case MigrateKeys():
                 if self.config_saves is not None and self.server.config.appendonly:
+                    # nodes.conf must show the slot as migrating before the AOF gets the keys' deletions.
                     self.config_saves.save_before_migrate()
                 self.migrations.begin(effect)
             case PeerTaskEffect():
@@ -350,7 +355,7 @@ class NodeRuntime:
                 self._start_writing(self.snapshots.begin_for(waiting), None)
             case CancelSnapshot():
                 self.snapshots.abort()
-                self.shutdown.restart_final_save()
+                self.shutdown.restart_final_save()  # the aborted save may have been a shutdown's
             case ReplaceSnapshot(is_flushed):
                 self.snapshots.replace(is_flushed=is_flushed)
                 self.shutdown.restart_final_save()
@@ -389,7 +394,7 @@ class NodeRuntime:
         kept aside before a full sync.
         """
         after_clients = Trimmer()
-        self.kept_copies.find()
+        self.kept_copies.find()  # those of earlier runs, which INFO counts too
         while True:
             yield max(IDLE_CRON_SECONDS, CRON_SECONDS) if self.idle_mode.is_idle else CRON_SECONDS
             now_ms = self.system.steady_ms()
@@ -400,16 +405,16 @@ class NodeRuntime:
             self._review_idle_mode()
             if self.idle_mode.is_quiescent or (self.idle_mode.is_idle and has_slept_long):
                 self._acknowledge_early()
-            self._disk_monitor.tick()
+            self._disk_monitor.tick()  # detects a hung disk
             self.reactor.turn([])
             self.shutdown.tick()
-            self.append_only.tick()
+            self.append_only.tick()  # retries failed writes, and starts the fsyncs and rewrites that are due
             if self._boot_note is not None:
-                self._boot_note.tick()
-            self.snapshots.tick()
-            self.kept_copies.tick()
+                self._boot_note.tick()  # updates the note, or deletes it if it has become wrong
+            self.snapshots.tick()  # fails a save that holds too much memory
+            self.kept_copies.tick()  # notices that an operator has removed one
             after_clients.tick(len(self.server.sessions))
-            self.migrations.tick()
+            self.migrations.tick()  # times out MIGRATE, and closes its idle connections
             if self._deferred_saves and self.server.rdb.can_snapshot:
                 self._save(self._deferred_saves.popleft())
             elif self.snapshots.is_due():
@@ -424,7 +429,7 @@ class NodeRuntime:
         self.reactor.is_idle = self.idle_mode.is_idle
 
     def _acknowledge_early(self) -> None:
-        """Send a replica's offset to its primary now, because an idle node's next tick is too late."""
+        """Send a replica's REPLCONF ACK now. One is due every second, and the next tick may be later."""
         if (link := self.server.replication.primary_link) and link.is_connected:
             self.system.update_clocks(self.server.keyspace)
             link.acknowledge()
@@ -477,12 +482,12 @@ class NodeRuntime:
             self.server.blocked.end_wait(waiting, CommandError(BUSY_SCRIPT))
             return
         self.server.begin_loading()
-        self.append_only.is_reloading = True
+        self.append_only.is_reloading = True  # a rewrite must not start from a partial dataset
 
         async def run() -> None:
             await load()
             self.append_only.is_reloading = False
-            self.snapshots.forget_changes()
+            self.snapshots.forget_changes()  # a running save has noted a change count that the load has reset
 
         self._start_task(run)
 
@@ -501,6 +506,7 @@ class NodeRuntime:
         self.server.replication.positions.record()  # an AOF has no offsets, so append the final one
         self.append_only.finish()
         if self.config_saves is not None:
+            # After the AOF, because the last save of nodes.conf says that the data files are complete.
             self.cluster_driver.stop(self.bus, self.config_saves)
         self.log.warning("Shoal is now ready to exit, bye bye...")
         self._has_stopped = True

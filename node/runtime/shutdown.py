@@ -3,7 +3,8 @@
 A `Shutdown` request has the options of SHUTDOWN. Its `save` is True for SAVE, False for NOSAVE, and None if
 the save points decide. The *handover* is the manual failover of SHUTDOWN FAILOVER. Each `obligations.owes_*`
 names unfinished work that the exit should wait for, such as writes that a replica lacks. The *proxy* forwards
-the commands of clients without cluster support to the primaries.
+the commands of clients without cluster support to the primaries. A request `abandons_migrations` if it has
+both NOW and FORCE.
 """
 
 from __future__ import annotations
@@ -104,7 +105,10 @@ class ShutdownSequence:
         return bool(self._signaled or self._request)
 
     def begin(self, request: Shutdown) -> None:
-        """Start a shutdown. A further request replaces the one in progress only with NOW or FORCE."""
+        """Start a shutdown. A further request replaces the one in progress only with NOW or FORCE.
+
+        From the final snapshot on, none does. Its client only waits for the result.
+        """
         server = self.server
         if request.waiting is not None:
             self._waiting.append(request.waiting)
@@ -375,7 +379,7 @@ class ShutdownSequence:
         elif self.server.obligations.owes_aof and not request.force:
             self._stage = _Stage.AOF  # CONFIG SET has enabled it meanwhile
         elif self._check_other_copy(request):
-            self.server.rdb.has_final_snapshot = is_saved
+            self.server.rdb.has_final_snapshot = is_saved  # without an AOF, the files now count as current
             self._stop_after_elections()
 
     def _fail(self, reason: str, error: str = FAILED) -> None:

@@ -74,8 +74,8 @@ def serve(config: Config) -> int:
         import_cluster_mode()
     try:
         plug_ins.load(config.command_modules)
-        builtin_commands.yield_to_plug_ins()
-        read_plug_in_lines(config)
+        builtin_commands.yield_to_plug_ins()  # removes a built-in module whose type a plug-in has taken
+        read_plug_in_lines(config)  # the directives that the plug-ins have just declared
     except (plug_ins.PlugInError, ConfigFileError) as error:
         print(error, file=sys.stderr)
         return 1
@@ -109,7 +109,7 @@ def _run(config: Config, log: Log, cleanup: ExitStack, pidfile_path: str) -> int
     """Open the sockets and files, load the data and serve."""
     server = build_server(config, log)
     _log_start(config, log)
-    limit_clients(config, log)
+    limit_clients(config, log)  # raises the limit on open files, or else lowers `maxclients`
     try:
         if choose_free_ports(config):
             log.warning(f"Listening on the free port {config.port}")
@@ -125,7 +125,8 @@ def _run(config: Config, log: Log, cleanup: ExitStack, pidfile_path: str) -> int
     if pidfile_path:
         cleanup.enter_context(pidfile(pidfile_path, log))
     title.set_title(config)
-    tune_collector()
+    tune_collector()  # enables garbage collection, for young objects only
+    # `stop` exits at once after a fatal error. First it writes what a slow fsync has kept from the AOF.
     stop = server.context.stop = FatalErrors(log, node.append_only.appender.write_postponed).stop
     status = 1
     main = partial(node.run, sockets, certificates, saved)
@@ -213,5 +214,5 @@ def build_server(config: Config, log: Log) -> Server:
     register_process_hooks(config, crash_report)
     server.host = RealHost(crash_report)
     server.keyspace.unix_us = unix_us
-    server.memory.startup_bytes = server.host.resident_bytes()
+    server.memory.startup_bytes = server.host.resident_bytes()  # the interpreter's own memory
     return server
