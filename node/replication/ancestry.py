@@ -164,6 +164,7 @@ def _measure(previous: Segment, segment: Segment, list_writes: ListWrites) -> Lo
     ends = list_writes(segment.replid, previous.end, segment.written)
     if ends:
         return Loss(len(ends), segment.written - previous.end)
+    # After a tail, the offset at which this segment begins is unknown.
     size = 0 if previous.tail else max(segment.written - previous.end, 0)
     return Loss(segment.tail, size, is_partial=bool(segment.tail))
 
