@@ -5,5 +5,5 @@
 - `writer.py`, `bulk_strings.py`, `floats.py`: replies and commands to bytes.
 - `hidden_characters.py`: a hint for a rejected line of a file.
 
-This is the lowest layer of a node. It imports no other package of Shoal.
+This is the lowest layer of a node. Of Shoal, it imports only `shoal.support` and `node/implementation.py`.
 """

@@ -20,6 +20,7 @@ def format_float(number: float) -> bytes:
     if _MIN_PLAIN <= number <= _MAX_PLAIN and (whole := int(number)) == number:
         return b"-0" if not whole and math.copysign(1, number) < 0 else b"%d" % whole
     text = repr(number)
+    # In this range, neither Python nor Redis prints an exponent, however many digits there are.
     if 0.001 <= abs(number) < 10_000.0 or not math.isfinite(number):
         return text.encode()
     if "e" not in text and "." in text[-7:]:  # at most six decimals, which Redis prints plainly too
@@ -38,7 +39,7 @@ def format_lua_number(number: float) -> bytes:
     """A number that a script passes to a command. Zero loses its sign, and NaN keeps it."""
     if math.isnan(number) and math.copysign(1, number) < 0:
         return b"-nan"
-    return format_float(number + 0.0)
+    return format_float(number + 0.0)  # -0.0 + 0.0 is 0.0
 
 
 def lay_out(digits: str, power: int) -> str:

@@ -154,6 +154,7 @@ class CommandParser:
         # First complete an unfinished command, then parse whole ones quickly, then keep what is left.
         if not self.at_boundary and self.error is None:
             data = self._feed_incrementally(data, commands, only_one=True)
+        # The fast parsers ignore `max_bulk_bytes`, so they get only reads in which no argument can exceed it.
         if self.at_boundary and data and data[0] == _ARRAY and len(data) <= self._incremental.max_bulk_bytes:
             parsed, data = parse_leading(data)
             commands += parsed
