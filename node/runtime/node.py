@@ -396,6 +396,7 @@ class NodeRuntime:
         after_clients = Trimmer()
         self.kept_copies.find()  # those of earlier runs, which INFO counts too
         while True:
+            # The simulator replaces CRON_SECONDS with its own tick, which may be the longer one.
             yield max(IDLE_CRON_SECONDS, CRON_SECONDS) if self.idle_mode.is_idle else CRON_SECONDS
             now_ms = self.system.steady_ms()
             has_slept_long = now_ms - self._last_cron_ms > 2 * 1000 * CRON_SECONDS
