@@ -14,6 +14,7 @@ from typing import NamedTuple, TypeAlias
 
 from shoal.cli.console.output import Printer, text_of
 from shoal.cli.console.wording import count
+from shoal.cli.embedded.snapshots import OVERWRITING_COMMANDS
 from shoal.cli.errors import CliError, ReplyError
 from shoal.cli.file_checks import KeylessSnapshot
 from shoal.cli.network.addresses import Address
@@ -26,7 +27,6 @@ from shoal.cli.topology.discovery import Cluster, expect_list
 _CREATE = b"FT.CREATE"
 _ALIAS = b"FT.ALIASADD"
 _SYNONYMS = b"FT.SYNUPDATE"
-_OVERWRITING = {_CREATE: "FT._RESTORE", _ALIAS: "FT.ALIASUPDATE"}
 _DICTIONARY = b"FT.DICTADD"
 _TITLES = {_CREATE: "", _ALIAS: "the alias ", _SYNONYMS: "the synonyms of ", _DICTIONARY: "the dictionary "}
 _NAMED = 10
@@ -57,7 +57,7 @@ async def read_definitions(link: Client) -> Definitions:
     definitions = {}
     for words in expect_list(await link.call("FT._DEFINITIONS"), "reading the search indexes"):
         match words:
-            case [bytes() as command, bytes() as name, *rest] if command in _OVERWRITING:
+            case [bytes() as command, bytes() as name, *rest] if command in OVERWRITING_COMMANDS:
                 definitions[Name(command, name)] = [word for word in rest if isinstance(word, bytes)]
             case [b"FT.SYNUPDATE", bytes() as name, bytes() as group, *rest]:
                 definitions[Name(_SYNONYMS, name, group)] = [word for word in rest if isinstance(word, bytes)]
@@ -163,7 +163,7 @@ class IndexCopier:
                 self._conflicts.add(name)
             elif not self._dry_run:
                 try:
-                    await target.call(_OVERWRITING[name.command], name.name, *words)
+                    await target.call(OVERWRITING_COMMANDS[name.command], name.name, *words)
                 except ReplyError as error:
                     self._failures[name] = str(error)
 

@@ -19,6 +19,9 @@ from shoal.cli.network.blocking import BlockingClient, Command, Frame
 from shoal.cli.topology.info_fields import keys_by_database
 from shoal.cluster.slots import key_slot
 
+OVERWRITING_COMMANDS = {b"FT.CREATE": "FT._RESTORE", b"FT.ALIASADD": "FT.ALIASUPDATE"}
+"""For each command of FT._DEFINITIONS that refuses an existing name, the one that overwrites it."""
+
 
 class SnapshotContents(NamedTuple):
     functions: list[Command]
@@ -87,8 +90,7 @@ def definitions_of(db: int, call: Callable[..., Frame]) -> Iterator[Command]:
         yield ("FT._SEPARATE",)
     for definition in call("FT._DEFINITIONS").items:
         name, *words = definition.items
-        repeatable = {"FT.CREATE": "FT._RESTORE", "FT.ALIASADD": "FT.ALIASUPDATE"}.get(name.text, name.text)
-        yield repeatable, *(word.data for word in words)
+        yield OVERWRITING_COMMANDS.get(name.data, name.text), *(word.data for word in words)
     for dictionary in call("FT._DICTLIST").items:
         terms = call("FT.DICTDUMP", dictionary.data).items
         yield "FT.DICTADD", dictionary.data, b"", *(term.data for term in terms)
