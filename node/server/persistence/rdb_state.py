@@ -76,6 +76,13 @@ class RdbState:
         gates = self._context.gates
         return not gates.loading and not gates.is_script_suspended
 
+    @property
+    def has_current_snapshot(self) -> bool:
+        """Whether the saved snapshot has all writes."""
+        if self.has_final_snapshot:
+            return True
+        return self.changes_saved == self._context.keyspace.changes and not self.is_older_than_load
+
     def begin_loading(self, total_bytes: int = 0) -> None:
         """Answer clients with LOADING until `end_loading`, and start counting the progress."""
         self._context.gates.loading = True

@@ -180,10 +180,7 @@ class Replication:
         if has_aof:
             has_current_files = self._aof.is_whole and self._aof.error is None
         else:
-            is_saved = self._rdb.changes_saved == self._context.keyspace.changes
-            has_current_files = (
-                is_saved and not self._rdb.is_older_than_load
-            ) or self._rdb.has_final_snapshot
+            has_current_files = self._rdb.has_current_snapshot
         # This runs before every event of the cluster, and keywords would double the cost of the call.
         return ReplicationProgress(
             self.history.offset,
