@@ -17,7 +17,7 @@ from shoal.cli.migration.key_mover import Route
 from shoal.cli.migration.slot_transactions import SlotTransactions
 from shoal.cli.network.client import Command
 from shoal.cli.topology.discovery import expect_text
-from shoal.cli.topology.views import NodeEntry, Topology, parse_cluster_nodes
+from shoal.cli.topology.views import NodeEntry, Topology, parse_cluster_nodes, primary_ids
 from shoal.cluster.slot_sets import bits_of, slots_of
 from shoal.support.error_texts import KnownError
 
@@ -33,7 +33,7 @@ class SlotGuard:
         self._marks_before = {
             (node.id, slot): peer for node in view.primaries for slot, peer in node.entry.migrating
         }
-        self._primaries_before = {node.id: _primary_ids(node.view) for node in view.primaries}
+        self._primaries_before = {node.id: primary_ids(node.view) for node in view.primaries}
         """The primaries that each source knew when we planned."""
         self._nx_by_node: dict[str, bool] = {}
         self._transactions = SlotTransactions()
@@ -126,16 +126,12 @@ class SlotGuard:
         has_lost_target = target is None or not target.is_primary or "fail" in target.flags
         if lost and has_lost_target:
             raise UnavailableError(f"{route.target.address} is not a primary any more, or does not answer")
-        promoted = _primary_ids(view) - self._primaries_before[route.source_id]
+        promoted = primary_ids(view) - self._primaries_before[route.source_id]
         if any(marks.get(slot) in promoted for slot in lost):
             raise UnavailableError(f"the primaries have changed during the move to {route.target.address}")
         self.taken.update(lost)
         self.other_tool_active |= bool(source.importing or lost)
         return ours
-
-
-def _primary_ids(view: Sequence[NodeEntry]) -> set[str]:
-    return {entry.id for entry in view if entry.is_primary}
 
 
 def _undo(before: Sequence[NodeEntry], slots: set[int]) -> list[Command]:

@@ -19,7 +19,7 @@ from shoal.cli.topology.discovery import Cluster
 from shoal.cli.topology.migrations import running_migrations
 from shoal.cli.topology.readiness import sees_whole_cluster
 from shoal.cli.topology.reports import format_ranges
-from shoal.cli.topology.views import Topology
+from shoal.cli.topology.views import Topology, primary_ids
 from shoal.cluster.plans import Move
 from shoal.cluster.slot_sets import bits_of, ranges_to_bits, slots_of
 from shoal.cluster.slots import slot_ranges
@@ -131,8 +131,6 @@ class PlanRunner:
                     running = await running_migrations(self._cluster)
                     view = await self._cluster.load()  # a migration may have ended since the last view
                     moves = moves_left(before, view, left)
-                    if moves is not None and not all(_ends_agree(view, move) for move in moves):
-                        moves = None
                     for move in moves or ():
                         await self._introduce_source(view, move)
                     all_serve = all(sees_whole_cluster(node.cluster_info) for node in view.primaries)
@@ -204,7 +202,8 @@ def moves_left(
 ) -> list[Move] | None:
     """Plan the remaining slots again, from their current owners to each target or its successor.
 
-    Returns None while a slot does not have exactly one owner, or a lost target has no successor.
+    Returns None while a slot does not have exactly one owner, a lost target has no successor, or the two ends
+    of a move do not know each other as primaries.
     """
     owners = {slot: ids[0] for slot, ids in now.owners().items() if len(ids) == 1}
     routes: dict[tuple[str, str], list[int]] = {}
@@ -214,15 +213,16 @@ def moves_left(
             return None
         for slot in sorted(slots):
             routes.setdefault((owners[slot], successor), []).append(slot)
-    return [
+    moves = [
         Move(source, target, tuple(slots)) for (source, target), slots in routes.items() if source != target
     ]
+    return moves if all(_ends_agree(now, move) for move in moves) else None
 
 
 def _ends_agree(view: Topology, move: Move) -> bool:
     """Whether the source and the target know each other as primaries. SETSLOT is refused until then."""
     ends = {move.source, move.target}
-    return all(ends <= {entry.id for entry in view.find(end).view if entry.is_primary} for end in ends)
+    return all(ends <= primary_ids(view.find(end).view) for end in ends)
 
 
 def _current_primary(target: str, before: Topology, now: Topology, owners: Mapping[int, str]) -> str:

@@ -28,7 +28,7 @@ from dataclasses import dataclass, field, fields
 from shoal.cli.errors import CliError
 from shoal.cli.topology.databases import databases_in_slots, keys_by_home_slot
 from shoal.cli.topology.key_counts import KeyCounts
-from shoal.cli.topology.views import LiveNode, Topology
+from shoal.cli.topology.views import LiveNode, Topology, primary_ids
 from shoal.cluster.slot_sets import ALL_SLOTS, bits_of, slots_of
 
 
@@ -243,8 +243,7 @@ def find_uninformed(view: Topology, repair: Repair) -> str | None:
     It would give up its slots but refuse to mark them as importing, leaving its keys unreachable.
     """
     for node in repair.yielding:
-        known = {entry.id for entry in view.find(node).view if entry.is_primary}
-        if repair.owner not in known:
+        if repair.owner not in primary_ids(view.find(node).view):
             return node
     return None
 

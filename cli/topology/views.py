@@ -125,6 +125,11 @@ def own_entry(view: Iterable[NodeEntry]) -> NodeEntry:
     return next(entry for entry in view if entry.is_myself)
 
 
+def primary_ids(view: Iterable[NodeEntry]) -> set[str]:
+    """Return the IDs of the nodes that a view lists as primaries."""
+    return {entry.id for entry in view if entry.is_primary}
+
+
 def parse_node_line(line: str) -> NodeEntry:
     fields = line.split()
     if len(fields) < 8 or not _is_node_id(fields[0]):

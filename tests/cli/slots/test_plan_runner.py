@@ -331,11 +331,15 @@ def test_marks_that_follow_a_failover_are_not_blamed_on_another_tool(flags: str,
 A, B, C, D = "a" * 40, "b" * 40, "c" * 40, "d" * 40
 
 
-def view(**slots: str) -> Topology:
-    """Build a topology from the slots that each primary claims."""
+def view(*, seen_as_replica: str = "", **slots: str) -> Topology:
+    """Build a topology from the slots that each primary claims. The others may take one for a replica."""
     nodes = []
     for name, owned in slots.items():
-        lines = tuple(parse_cluster_nodes(f"{name * 40} h:1@2 myself,master - 0 0 1 connected {owned}"))
+        text = f"{name * 40} h:1@2 myself,master - 0 0 1 connected {owned}"
+        for peer in sorted(slots.keys() - {name}):
+            role = "slave" if peer == seen_as_replica else "master"
+            text += f"\n{peer * 40} h:1@2 {role} - 0 0 1 connected"
+        lines = tuple(parse_cluster_nodes(text))
         nodes.append(LiveNode(lines[0], Address("h", 1), 0, lines))
     return Topology(Address("h", 1), tuple(nodes))
 
@@ -345,6 +349,12 @@ def test_remaining_moves_are_planned_between_the_successors() -> None:
     assert moves_left(before, view(d="0-9", b="10-19", c="20-29"), {B: {1, 2}}) == [Move(D, B, (1, 2))]
     assert moves_left(before, view(a="0-9", d="10-19", c="20-29"), {B: {1, 2}}) == [Move(A, D, (1, 2))]
     assert moves_left(before, view(a="1-9", b="0 10-19", c="20-29"), {B: {0, 1}}) == [Move(A, B, (1,))]
+
+
+@pytest.mark.parametrize("end", ["a", "d"])
+def test_no_moves_resume_while_one_end_takes_the_other_for_a_replica(end: str) -> None:
+    before = view(a="0-9", b="10-19")
+    assert moves_left(before, view(a="0-9", d="10-19", seen_as_replica=end), {B: {1}}) is None
 
 
 def test_no_moves_resume_while_an_owner_or_a_successor_is_missing() -> None:
