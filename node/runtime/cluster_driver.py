@@ -102,7 +102,8 @@ class ClusterDriver:
         """
         for link_id in self._lossy_links & self._links.keys():
             self._links[link_id].close()
-        self._unreachable_ids, self._lossy_links = set(node_ids), set()
+        self._unreachable_ids = set(node_ids)
+        self._lossy_links = set()
 
     def _sender_of(self, event: MessageReceived) -> str | None:
         """Return the ID of a packet's sender, if known. A light Pub/Sub message has no header to name it."""

@@ -57,7 +57,8 @@ class Resets:
 
     def _setup(self) -> Iterator[list[bytes]]:
         """The commands that give a new process the scripts, functions, users and settings of this one."""
-        server, config = self._server, self._server.config
+        server = self._server
+        config = server.config
         for body in server.scripts.cache.by_body:
             yield [b"SCRIPT", b"LOAD", body]
         if server.keyspace.functions:

@@ -83,13 +83,14 @@ def key_layout(entry: CommandEntry) -> KeyLayout:
     if not entry.names_keys or entry.spec.channels is not None:
         return _NO_LAYOUT
     if [(keys.begin, keys.last, keys.is_range) for keys in entry.spec.keys] == _SOURCE_AND_DESTINATION:
-        first, step, count, after = 1, 1, 2, 0
+        layout = (1, 1, 2, 0)
     elif entry.key_position != NO_SINGLE_KEY:
-        first, step, count, after = entry.key_position, 0, 1, 0
+        layout = (entry.key_position, 0, 1, 0)
     elif (part := entry.key_slice) is not None:
-        first, step, count, after = part.start, part.step, 0, -(part.stop or 0)
+        layout = (part.start, part.step, 0, -(part.stop or 0))
     else:
         return _NO_LAYOUT
+    first, _, count, after = layout
     # The positions hold only if the arity guarantees that the keys are there.
     is_mandatory = 0 < first <= entry.min_args - max(count, 1) - after
-    return (first, step, count, after) if is_mandatory else _NO_LAYOUT
+    return layout if is_mandatory else _NO_LAYOUT
