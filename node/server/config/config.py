@@ -146,10 +146,20 @@ class Config(
                 hook()
             except DirectiveError as error:
                 self.__dict__.update(before)
-                for done in applied:
-                    done()
-                raise ChangeError(culprit, str(error)) from None
+                failures = _roll_back(applied)
+                raise ChangeError(culprit, "; ".join([str(error), *failures])) from None
             applied.append(hook)
+
+
+def _roll_back(hooks: Iterable[Hook]) -> list[str]:
+    """Run all hooks again for the restored values. Return a message for each one that fails."""
+    failures = []
+    for hook in hooks:
+        try:
+            hook()
+        except DirectiveError as error:
+            failures.append(f"failed to restore the old configuration: {error}")
+    return failures
 
 
 def _declared() -> dict[str, Directive[Any]]:

@@ -121,6 +121,27 @@ def test_a_failing_hook_rolls_back_the_change_and_reruns_earlier_hooks() -> None
     assert applied == [5, 10000]
 
 
+def test_a_hook_that_fails_in_the_rollback_is_reported_and_the_others_still_run() -> None:
+    config = Config()
+    applied: list[int] = []
+
+    def refuse_old_port() -> None:
+        if config.port == 6379:
+            raise DirectiveError("the port is taken")
+
+    def refuse() -> None:
+        raise DirectiveError("too many")
+
+    config.on_change(["port"], refuse_old_port)
+    config.on_change(["port"], lambda: applied.append(config.port))
+    config.on_change(["maxclients"], refuse)
+    with pytest.raises(ChangeError) as refusal:
+        config.change([("port", ["7001"]), ("maxclients", ["5"])])
+    assert refusal.value.name == "maxclients"
+    assert refusal.value.reason == "too many; failed to restore the old configuration: the port is taken"
+    assert applied == [7001, 6379]
+
+
 def test_a_hook_runs_once_for_all_its_directives_and_not_for_an_unchanged_value() -> None:
     config = Config()
     calls: list[str] = []
