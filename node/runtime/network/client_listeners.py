@@ -16,8 +16,8 @@ that its clients get.
 from __future__ import annotations
 
 import socket
-from collections.abc import Callable
-from contextlib import ExitStack, suppress
+from collections.abc import Callable, Iterable
+from contextlib import suppress
 from functools import partial
 
 import trio
@@ -61,18 +61,22 @@ class ClientListeners:
             self._ports[name].serve(listening, config.bind, unshared_port(config, name))
 
     def rebind(self) -> None:
-        """Listen on the configured addresses, or raise ListeningFailed and keep the old ones."""
+        """Listen on the configured addresses, or raise ListeningFailed and return to the old ones.
+
+        A port that cannot return stays closed until the next call, and the error says so.
+        """
         config = self._config
         moves = [(port, self._wanted_port(name)) for name, port in self._ports.items()]
         wanted = {number for _, number in moves if number}
         # A port whose current number is wanted moves first, so that the number is free for another.
         moves.sort(key=lambda move: move[0].number not in wanted)
-        with ExitStack() as undo:
+        before = [(port, port.bind, port.number) for port, _ in moves]
+        try:
             for port, number in moves:
-                before = port.bind, port.number
                 port.move(config.bind, number)
-                undo.callback(port.move, *before)
-            undo.pop_all()
+        except ListeningFailed as error:
+            failures = _restore(reversed(before))
+            raise ListeningFailed(". ".join([str(error), *failures])) from None
 
     def _wanted_port(self, name: str) -> int:
         """Return the number on which this port should listen now, or 0 if it should be closed."""
@@ -137,6 +141,7 @@ class _Port:
         self._sockets: list[socket.socket] = []
         self.bind: tuple[str, ...] = ()
         self.number = 0
+        """0 while the port is closed."""
 
     def serve(self, sockets: list[socket.socket], bind: tuple[str, ...], number: int) -> None:
         """Start accepting on these open sockets. Only the TCP ones are kept for a later `move`."""
@@ -151,26 +156,20 @@ class _Port:
             set_client_options(sock, self._config.tcp_keepalive)
 
     def move(self, bind: tuple[str, ...], number: int) -> None:
-        """Listen on other addresses, or raise ListeningFailed and keep the old ones.
+        """Listen on other addresses, or raise ListeningFailed.
 
         On a new port, the new sockets open before the old ones close. On the same port they may conflict, so
-        the old ones close first and are reopened on failure.
+        the old ones close first, and a failure leaves the port closed.
         """
         if (bind, number) == (self.bind, self.number):
             return
-        if number != self.number:
-            opened = listen_for_clients(self._config, bind, number)
-            self._close()
-        else:
-            self._close()
-            try:
-                opened = listen_for_clients(self._config, bind, number)
-            except ListeningFailed:
-                self.serve(listen_for_clients(self._config, self.bind, number), self.bind, number)
-                raise
+        if number == self.number:
+            self.close()
+        opened = listen_for_clients(self._config, bind, number)
+        self.close()
         self.serve(opened, bind, number)
 
-    def _close(self) -> None:
+    def close(self) -> None:
         """Close the TCP sockets, and end the callback or task that accepts on each."""
         for sock in self._sockets:
             if sock.fileno() in self._reactor.callbacks:
@@ -178,3 +177,19 @@ class _Port:
             trio.lowlevel.notify_closing(sock)
             sock.close()
         self._sockets = []
+        self.number = 0
+
+
+def _restore(addresses: Iterable[tuple[_Port, tuple[str, ...], int]]) -> list[str]:
+    """Move each port back to its `bind` and number. Return a message for each one that fails.
+
+    Such a port is closed, so that it does not listen on an address that CONFIG SET has rejected.
+    """
+    failures = []
+    for port, bind, number in addresses:
+        try:
+            port.move(bind, number)
+        except ListeningFailed as error:
+            port.close()
+            failures.append(f"Failed to restore the old addresses, so port {number} is closed: {error}")
+    return failures

@@ -56,7 +56,7 @@ class Traits(TypedDict, total=False):
     sensitive: bool
     """Redacted in the slow log and MONITOR."""
     volatile: bool
-    """The directive's hooks run even for the same value, because the file that it names may have changed."""
+    """The directive's hooks run even for the same value, to reload a file or to reopen a closed port."""
     cluster_field: str
     """The field of `ClusterSettings` that receives the value, at startup and after CONFIG SET."""
     caveat: str

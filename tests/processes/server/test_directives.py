@@ -20,7 +20,7 @@ import pytest
 from tests.optional import only_with
 from tests.ports import free_port
 from tests.processes.launcher import run
-from tests.processes.nodes import HOST, SHOAL, Node, ask, running_node, running_nodes, wait_until
+from tests.processes.nodes import HOST, SHOAL, Node, ask, connect, running_node, running_nodes, wait_until
 
 pytestmark = pytest.mark.processes
 
@@ -111,6 +111,27 @@ def test_the_addresses_move_and_an_impossible_one_is_refused(tmp_path: Path) -> 
         with socket.create_connection(("127.0.0.2", node.port)) as client:
             client.sendall(b"PING\r\n")
             assert client.recv(100) == b"+PONG\r\n"
+
+
+@only_with("Linux", hasattr(resource, "prlimit"))
+def test_a_port_that_cannot_be_reopened_is_logged_and_returns_with_the_same_bind(tmp_path: Path) -> None:
+    with running_node(tmp_path) as node, connect(node.port) as client, client.makefile("rb") as replies:
+
+        def set_bind(address: str) -> bytes:
+            client.sendall(f"CONFIG SET bind {address}\r\n".encode())
+            return replies.readline()
+
+        assert set_bind(HOST) == b"+OK\r\n"
+        limits = resource.prlimit(node.pid, resource.RLIMIT_NOFILE)
+        resource.prlimit(node.pid, resource.RLIMIT_NOFILE, (3, limits[1]))  # no socket can be opened
+        assert b"Failed to bind" in set_bind("127.0.0.2")
+        assert refused(node.port)
+        assert b"Failed to bind" in set_bind(HOST)
+        resource.prlimit(node.pid, resource.RLIMIT_NOFILE, limits)
+        assert set_bind(HOST) == b"+OK\r\n"
+        assert node.ask("PING") == "PONG"
+        assert f"listening socket 127.0.0.2:{node.port}" in node.log
+        assert f"Failed to restore the old addresses, so port {node.port} is closed" in node.log
 
 
 def test_without_addresses_only_the_unix_socket_is_served(tmp_path: Path) -> None:

@@ -23,7 +23,7 @@ _NO_MPTCP = "none: connections use plain TCP"
 
 
 class NetworkDirectives:
-    bind = BindAddresses(("*", "-::*"))
+    bind = BindAddresses(("*", "-::*"), volatile=True)
     port = Integer(6379, 0, 65535)
     metrics_port = Integer(0, 0, 65535, mutable=False, origin="shoal")
     metrics_bind = BindAddresses((), mutable=False, origin="shoal")
