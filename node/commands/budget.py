@@ -64,7 +64,7 @@ class Budget:
     def for_write(cls, call: Call, *, work: int = 0, size: int = 0, error: str | None = None) -> Budget:
         """Return the budget of a write. It has no clock, so the same data always gives the same result.
 
-        A write from the primary or the AOF has no limits: it was accepted, maybe by a release with others.
+        A write from the primary or the AOF has no limits: it was accepted, maybe under other limits.
         """
         return cls() if call.is_replaying else cls(work=work, size=size, error=error)
 

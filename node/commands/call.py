@@ -184,7 +184,7 @@ class Call:
     def has_own_data(self) -> bool:
         """Whether the command uses its database's own `ModuleData`, instead of that of the dataset.
 
-        A replayed command follows the primary's choice. See `cluster_mode/own_data.py`.
+        A replayed command does so only if it came with the prefix OWN-DATA. See `cluster_mode/own_data.py`.
         """
         return self.replays_own_data if self.keyspace.is_replaying else self.db.has_own_data
 

@@ -33,7 +33,7 @@ def parse_random_count(options: tuple[bytes, ...], pairs_token: bytes) -> tuple[
         return count, False
     if len(options) > 2 or options[1].upper() != pairs_token:
         raise CommandError(SYNTAX_ERROR)
-    if abs(count) > INT64_MAX // 2:
+    if abs(count) > INT64_MAX // 2:  # each pick is two elements of the reply
         raise CommandError("ERR value is out of range")
     return count, True
 

@@ -21,7 +21,7 @@ def help_command(container: str, *, since: str, acl: frozenset[str] | set[str] =
         complexity="O(1)",
         summary="Returns the syntax and summary of each subcommand.",
         acl=acl,
-        runs_on=parent.runs_on or RunsOn.ANY_NODE,
+        runs_on=parent.runs_on or RunsOn.ANY_NODE,  # where the proxy for plain clients runs it
         origin=parent.origin,
     )
     def show_help(call: Call) -> Reply:

@@ -53,6 +53,7 @@ class Form(NamedTuple):
 def in_scripts_since(redis: str, *, valkey: str = "") -> Form:
     """Return the form of a command that scripts could not always call."""
     origin = Origin(redis, valkey, error="ERR This Redis command is not allowed from script")
+    # Every call from a script has this form, so `find` returns any argument.
     return Form("", origin, lambda arguments: arguments[0], is_only_in_scripts=True)
 
 

@@ -156,6 +156,7 @@ def add(spec: CommandSpec) -> None:
     if key in table:
         _release_name(table[key])
     table[key] = spec
+    # For MODULE LIST: a plug-in that has not called `describe_plug_in` is listed by its module's name.
     if spec.plug_in is not None and plug_in_name(spec) == spec.plug_in:
         PLUG_INS[spec.plug_in] = _file_of(spec.plug_in)
 

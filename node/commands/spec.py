@@ -340,7 +340,7 @@ class CommandSpec:
             found.add(own)
         if Flag.WRITE in self.flags:
             found.add("write")
-        if Flag.READONLY in self.flags and self.group != "scripting":
+        if Flag.READONLY in self.flags and self.group != "scripting":  # EVAL_RO is not in @read
             found.add("read")
         if Flag.ADMIN in self.flags:
             found |= {"admin", "dangerous"}

@@ -33,6 +33,7 @@ _NUMBER = re.compile(
     re.IGNORECASE,
 )
 _MAX_NUMBER_BYTES = 5119
+"""The longest text that Redis parses as a `long double`."""
 _DIGITS = 17
 _READ_PER_UNIT = 16
 _UNITS_PER_RUN = 16

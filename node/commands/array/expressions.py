@@ -41,7 +41,7 @@ def compile_expression(pattern: bytes, ignores_case: bool) -> tuple[Callable[[by
     options.dot_nl = True
     options.never_capture = True
     options.log_errors = False
-    options.max_mem = 1 << 20
+    options.max_mem = 1 << 20  # a larger automaton fails to compile, which gives TOO_COMPLEX
     translated = _translate(pattern)
     try:
         states = re2.compile(translated, options).programsize

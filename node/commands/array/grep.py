@@ -103,6 +103,7 @@ class _Search:
             yield from self._batches(indexes[:half], texts[:half])
             yield from self._batches(indexes[half:], texts[half:])
         elif size * self._most_states > MAX_ELEMENT_COST and self._most_states > 1:
+            # One element cannot be split. With a single state, the cost is linear, and any size is allowed.
             raise CommandError(_TOO_LARGE)
         else:
             yield (indexes, texts), size

@@ -182,7 +182,7 @@ def _rename(db: Database, key: bytes, new_key: bytes, value: Value) -> None:
 
 def place(db: Database, key: bytes, value: Value, expiry: int | None) -> None:
     """Store a value under a key with the given expiry, replacing any old key. Call `changed` afterwards."""
-    db.delete(key)
+    db.delete(key)  # so that the key counts as new: it emits `new`, and gets a fresh LFU counter
     db.set(key, value)
     if expiry is not None:
         db.set_expiry(key, expiry)
@@ -217,6 +217,7 @@ def copy(call: Call, source: bytes, destination: bytes, *options: bytes) -> Repl
                 replace = True
             case b"DB" if (number := next(rest, None)) is not None:
                 target = call.keyspace.databases[parse_database(number, len(call.keyspace.databases))]
+                # In a cluster, only a client that may use SELECT has other databases.
                 if target is not call.db and not call.has_databases:
                     raise CommandError(NO_SUCH_DATABASE)
             case _:
@@ -243,7 +244,7 @@ def copy(call: Call, source: bytes, destination: bytes, *options: bytes) -> Repl
     arguments=(key_arg(), Arg("db", "integer")),
 )
 def move(call: Call, key: bytes, database: bytes) -> Reply:
-    if not call.has_databases:
+    if not call.has_databases:  # false in a cluster, unless this client may use SELECT
         raise CommandError("ERR MOVE is not allowed in cluster mode")
     databases = call.keyspace.databases
     source = call.db

@@ -140,6 +140,7 @@ def dump(call: Call, key: bytes) -> Reply:
     if dump_payload.dumps_in_steps(value):
         return call.run_in_steps(dump_payload.dump_in_steps(value, call.max_bulk_bytes))
     keyspace = call.keyspace
+    # Servers differ in their format for hash field expiry, and for long elements of streams.
     return dump_payload.dump(
         value, for_valkey=keyspace.saves_for_valkey, pads_listpacks=keyspace.pads_listpacks
     )
@@ -200,7 +201,7 @@ def _prepare_restore(
     be sending a newer value.
     """
     queues = call.keyspace.restores_in_steps
-    trusted = call.keyspace.trusts_payloads
+    trusted = call.keyspace.trusts_payloads  # a DEBUG switch for tests, which skips the checksum
     queue = queues.setdefault(key, [])
     queue.append(call)
     try:
@@ -256,6 +257,7 @@ def _restore(
     if options.frequency is not None:
         set_frequency(db, key, options.frequency)
     db.changed(key, "restore")
+    # A slot's import remembers the key, so that a repeated MIGRATE may replace it (`imported_keys.py`).
     call.keyspace.observers.report(db, key, Change.RESTORED)
     # Replicas get a checksum and an absolute expiry. A hash with field expiries goes as plain commands if a
     # receiver may be unable to read its payload.

@@ -64,7 +64,7 @@ def filter_keys(db: Database, keys: list[bytes], options: ScanOptions) -> list[b
     merged=Merged.JOINED,
 )
 def keys(call: Call, pattern: bytes) -> Reply:
-    every = call.db.visible_keys()
+    every = call.db.visible_keys()  # without the slots that are being imported or have left
     found = list(every) if pattern == b"*" else select_matching(pattern, every)
     if not call.db.may_have_expired_keys():
         return found
@@ -112,4 +112,4 @@ def randomkey(call: Call) -> Reply:
     merged=Merged.SUM,
 )
 def dbsize(call: Call) -> Reply:
-    return call.db.count_visible()
+    return call.db.count_visible()  # without the slots that are being imported or have left

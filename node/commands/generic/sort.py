@@ -231,6 +231,7 @@ def _sort(call: Call, elements: list[bytes], request: _SortOptions) -> None:
         elements.sort(key=lambda element: ranks[element], reverse=descending)
     else:
         texts = elements if request.by is None else _look_up(call, [request.by], elements)
+        # A short string of digits, the usual weight, skips the slower parser.
         weighed = [
             (float(text) if text and len(text) < _SHORT_DIGITS and text.isdigit() else _number(text), element)
             for text, element in zip(texts, elements, strict=True)
@@ -244,6 +245,7 @@ def _are_plain_integers(elements: list[bytes]) -> bool:
     for start in range(0, len(elements), _BATCH_SIZE):
         part = elements[start : start + _BATCH_SIZE]
         joined = b"," + b",".join(part)
+        # The count rules out an element such as "1,2", which would pass as two integers.
         if not _PLAIN_INTEGERS.fullmatch(joined) or joined.count(b",") != len(part):
             return False
     return True
@@ -261,6 +263,7 @@ def _number(text: bytes | None) -> float:
     if number is None:
         number = parse_float(text.partition(b"\0")[0].lstrip(b" \t\n\v\f\r"))
     if number is None:
+        # A conflict is due to the stored data, not the command, so it does not stop an AOF's load.
         raise CommandError(NOT_A_SCORE, is_conflict=True)
     return number
 

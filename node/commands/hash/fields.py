@@ -184,7 +184,7 @@ def hincrbyfloat(call: Call, key: bytes, field: bytes, increment: bytes) -> Repl
         value = _create(call, key)
     value.replace(field, total)
     fields_changed(call, key, "hincrbyfloat", (field,))
-    if isinstance(value, ExpiringHash) and field in value.expiries.at:
+    if isinstance(value, ExpiringHash) and field in value.expiries.at:  # HSET would clear the TTL
         call.propagate(b"HSETEX", key, b"KEEPTTL", b"FIELDS", b"1", field, total)
     else:
         call.propagate(b"HSET", key, field, total)

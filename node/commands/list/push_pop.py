@@ -271,7 +271,7 @@ def move_element(
     popped_from = call.db.change_as(source, ListValue)
     if popped_from is None:
         return None
-    pushed_to = call.db.change_as(destination, ListValue)
+    pushed_to = call.db.change_as(destination, ListValue)  # before the pop, since it may raise WRONGTYPE
     element = popped_from.pop_left() if from_left else popped_from.pop_right()
     if pushed_to is None:
         pushed_to = ListValue()

@@ -327,7 +327,7 @@ def _around_member(
 ) -> Reply:
     """Run GEORADIUSBYMEMBER. `radius` is the length and its unit, and is not checked for a missing key."""
     value = call.db.read_as(key, SortedSet)
-    search = Search("georadius", has_center=True, radius=0.0)
+    search = Search("georadius", has_center=True, radius=0.0)  # so that `_check` passes for a missing key
     if value is not None:
         search.center = _place_of_member(value, member)
         _parse_radius(search, radius)
@@ -403,6 +403,7 @@ def _parse_part(search: Search, arg: bytes, rest: Sequence[bytes]) -> None:
             if search.count <= 0:
                 raise CommandError("ERR COUNT must be > 0")
         case b"STORE" | b"STOREDIST":
+            # The STOREDIST of GEOSEARCHSTORE has no operand: its destination is the first argument.
             search.destination = rest[0] if rest else search.destination
             search.store_distance = arg == b"STOREDIST"
 
@@ -484,7 +485,7 @@ def _inside(search: Search, value: SortedSet, limit: int) -> list[Found]:
     found: list[Found] = []
     shape = search.polygon or search.area.shape()
     for first, stop in shape.score_ranges():
-        ranks = value.ranks_of_scores(ScoreRange(first, stop, False, True))
+        ranks = value.ranks_of_scores(ScoreRange(first, stop, False, True))  # `stop` is exclusive
         for start in ranks[::_BATCH]:
             found += shape.matches(value.at(range(start, min(start + _BATCH, ranks.stop))))
             if limit and len(found) >= limit:

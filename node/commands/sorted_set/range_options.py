@@ -91,7 +91,7 @@ def parse_query(
     by = by or By.RANK
     reverse = bool(reverse)
     if by is By.RANK:
-        if limit != -1:
+        if limit != -1:  # a LIMIT with the count -1 is accepted here, and ignored
             raise CommandError(
                 "ERR syntax error, LIMIT is only supported in combination with either BYSCORE or BYLEX"
             )

@@ -103,6 +103,7 @@ def _add_with_options(call: Call, key: bytes, args: tuple[bytes, ...]) -> Reply:
     With IDMP or IDMPAUTO, a duplicate message adds nothing and returns the id of its first entry. Replicas
     get an explicit id and an exact trim, and separate commands in place of options that older servers lack.
     """
+    # No option starts with a digit, so such a first argument is the id.
     options = NO_TRIMMING if args[0][:1].isdigit() else parse_trim_options(args, for_xadd=True)
     given = parse_new_id(args[options.size]) if options.size < len(args) else AUTOMATIC
     if options.producer and given != AUTOMATIC and not call.is_replaying:

@@ -87,7 +87,7 @@ class GroupRead:
             stream.deliver_all(group, [entry_id for entry_id, _ in entries])
             return entries
         for entry_id, _ in entries:
-            stream.deliver(group, entry_id)
+            stream.deliver(group, entry_id)  # advances the group's last id and its count of entries read
             self._deliver(entry_id, 1)
         return entries
 
@@ -103,6 +103,7 @@ class GroupRead:
         """Deliver the consumer's pending entries after an id again; a deleted entry has null for fields."""
         call = self._call
         consumer = self._consumer
+        # The new delivery times and counts are not propagated.
         call.db.changed_unwatched(self._key)  # counts as a write, but does not trigger WATCH
         found: list[Reply] = []
         for entry_id in list(islice(consumer.pending.irange(minimum=after + 1), self._request.count)):

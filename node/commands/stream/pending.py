@@ -33,6 +33,7 @@ def xack(call: Call, key: bytes, name: bytes, *ids: bytes) -> Reply:
     group = None if stream is None else stream.groups.get(name)
     if group is None:
         return 0
+    # All ids are parsed first, so that an invalid one changes nothing.
     acknowledged = sum([group.forget(entry_id) for entry_id in [parse_strict_id(text) for text in ids]])
     if acknowledged:
         call.db.changed_unwatched(key, elements=acknowledged)  # propagated, but WATCH ignores it

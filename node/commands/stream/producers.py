@@ -145,7 +145,7 @@ def xcfgset(call: Call, key: bytes, *args: bytes) -> Reply:
         list_stream(call.db, key, stream)
         call.db.changed_unwatched(key)
         _propagate_limits(call, key, new)
-        if old.tracked > MAX_SIZE:
+        if old.tracked > MAX_SIZE:  # fewer messages are freed at once
             _free_in_steps(call, old)
     return OK
 

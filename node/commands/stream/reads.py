@@ -142,7 +142,7 @@ def xreadgroup(call: Call, *args: bytes) -> Reply:
         lambda _: _read_for_group(call, request),
         request.block_ms,
         needs_keys=True,  # a deleted stream ends the wait with an error
-        retry_at=lambda key: _claimable_at(call, request, key),
+        retry_at=lambda key: _claimable_at(call, request, key),  # entries become idle without a write
     )
     return call.wait_for_keys(wait)
 
@@ -150,6 +150,7 @@ def xreadgroup(call: Call, *args: bytes) -> Reply:
 def _read_for_group(call: Call, request: ReadRequest) -> Reply:
     """The consumer's entries of all streams, or NO_REPLY. CommandError if a stream or group is missing."""
     ids: list[int] = []
+    # Check all streams and ids first, so that an error comes before any delivery.
     for key, text in zip(request.keys, request.texts, strict=True):
         find_group(call.db.read_as(key, Stream), key, request.group, "in XREADGROUP with GROUP option")
         ids.append(id_to_read_for_group(text))
@@ -168,5 +169,6 @@ def _claimable_at(call: Call, request: ReadRequest, key: bytes) -> int | None:
     if request.min_idle_ms is None or not isinstance(stream := call.db.peek(key), Stream):
         return None
     group = stream.groups[request.group]
+    # `by_delivery` yields the pending ids, the longest idle first. A deleted entry cannot be claimed.
     oldest = next(filter(stream.has, group.by_delivery()), None)
     return None if oldest is None else int(group.pending[oldest].delivered_ms) + request.min_idle_ms

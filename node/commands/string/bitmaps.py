@@ -100,7 +100,7 @@ def bitcount(call: Call, key: bytes, *args: bytes) -> Reply:
     end = require_integer(args[1]) if args else -1
     unit = _unit(args[2:])
     value = call.db.view_string(key)
-    if value is None or end < start < 0:
+    if value is None or end < start < 0:  # clamping could turn this inverted range into index 0
         return 0
     span = _bit_range(len(value), start, end, unit)
     return count_bits(value, *span) if span else 0

@@ -72,7 +72,7 @@ def pfcount(call: Call, *keys: bytes) -> Reply:
         return 0
     cardinality = hyperloglog.known_cardinality(_mutable_sketch(value))
     if cardinality is None:
-        sketch = bytearray(value)
+        sketch = bytearray(value)  # a view must not be modified: a snapshot may still need it
         try:
             cardinality = hyperloglog.count(sketch)
         except CorruptSketchError:

@@ -36,6 +36,7 @@ def getrange(call: Call, key: bytes, start: bytes, end: bytes) -> Reply:
     first = require_integer(start)
     last = require_integer(end)
     value = call.db.view_string(key)
+    # An inverted range of negative offsets is empty, although clamping could turn it into byte 0.
     if value is None or (first < 0 and last < 0 and first > last):
         return b""
     size = len(value)
