@@ -58,7 +58,7 @@ class Database(StoredKeys):
 
     def view_hashes(self, keys: Sequence[bytes]) -> list[HashValue | LiveFields | None]:
         """`view_hash` for each key, with a fast path for when none is missing or has fields that expire."""
-        values = list(map(self.store.touch, keys))
+        values = list(map(self.store.touch, keys))  # None for a missing or expired key
         kinds = set(map(type, values))
         if not all(issubclass(kind, HashValue) and not issubclass(kind, ExpiringHash) for kind in kinds):
             return list(map(self.view_hash, keys))
@@ -173,12 +173,12 @@ class Database(StoredKeys):
             self.exchange_keys(old)
             self.keyspace.data_bytes -= old.data_bytes
             if lazily:
-                self.keyspace.discarded.append(old.store.discard())
+                self.keyspace.discarded.append(old.store.discard())  # the server frees both queues in steps
                 for index in old.indexes.by_factory.values():
                     self.keyspace.discarded_values.add_index(index, self.keyspace.data_bytes)
-        self.drop_own_data()
+        self.drop_own_data()  # its own module data, such as the definitions of search indexes
         self.keyspace.changes += removed
-        self.flushes += 1
+        self.flushes += 1  # a migration of this database fails when it sees the count change
         return removed
 
     def evict(self, keys: list[bytes], wanted_bytes: int) -> int:
@@ -227,7 +227,7 @@ class Database(StoredKeys):
         if self._reports_dropped_keys or self._indexed_positions(keys):
             for key in keys:
                 self.drop(key, event)
-        elif not self.drop_whole_slot(slot, len(keys)):
+        elif not self.drop_whole_slot(slot, len(keys)):  # it works only if these are all of the slot's keys
             self.store.remove_some(keys, sys.maxsize)
         return keys
 

@@ -212,7 +212,7 @@ class KeyAccess:
         if kind.stored is not None:
             kind.stored(value, self, key)
         keyspace = self.keyspace
-        keyspace.value_types.add(kind.name)
+        keyspace.value_types.add(kind.name)  # a plug-in's timer sleeps until its type is listed here
         if keyspace.snapshots:
             self.save_for_snapshots(key)
         if self.indexes.filters:
@@ -230,7 +230,7 @@ class KeyAccess:
             raise unregistered(value)
         if kind.stored is not None:
             kind.stored(value, self, key)
-        self.keyspace.value_types.add(kind.name)
+        self.keyspace.value_types.add(kind.name)  # as in `_put`
         if self.keyspace.snapshots:
             self.save_for_snapshots(key)
         if self.indexes.filters:
@@ -353,15 +353,16 @@ class KeyAccess:
 
     def _track_local_expiry(self, key: bytes) -> None:
         """Queue a key that got its TTL on a writable replica, because the primary sends no DEL for it."""
-        if self.keyspace.hides_expired:
+        if self.keyspace.hides_expired:  # a client's write, on a node that does not delete expired keys
             self.keyspace.local_expiries[self.index, key] = None
 
     def _handle_expired(self, key: bytes) -> Value | None:
         """Return what a command may see of a key that is missing or expired. A primary deletes it."""
-        if self.store.expiry(key) is None:
+        if self.store.expiry(key) is None:  # so it is missing
             return None
-        if self.keyspace.is_replaying:
+        if self.keyspace.is_replaying:  # the key was alive when the command first ran
             return self.store.get(key)
+        # In a slot that is migrating, the deletion is left to the node that owns the slot afterwards.
         if self.keyspace.deletes_expired and not (self._held and key_slot(key) in self._held):
             self._expire(key)
         return None
@@ -370,7 +371,7 @@ class KeyAccess:
         """Delete an expired key, count it and report it."""
         self.keyspace.expired += 1
         self._remove(key)
-        self.report(key, Change.EXPIRED, "expired")
+        self.report(key, Change.EXPIRED, "expired")  # an observer propagates the DEL
 
     @property
     def expiring_hashes(self) -> ExpiringHashes:

@@ -83,6 +83,7 @@ class Observers:
         self.writes = tuple(of_writes.values())
         """The keys whose writes must be reported. Cached, like `misses`, because every command checks it."""
         self.bookkeeping = tuple(self.of[Change.BOOKKEEPING].values())
+        """The same for changes that WATCH ignores. Only the compiled handlers read it."""
         self.misses = bool(self.of[Change.MISSED])
 
     def report(

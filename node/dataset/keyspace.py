@@ -43,7 +43,7 @@ class Keyspace(KeyspaceState):
         self.pads_listpacks = False
         """Whether files and DUMP use the form of listpacks that Redis up to 8.2 reads."""
         self.restores_as_commands = False
-        """Whether RESTORE of such a hash is propagated as plain commands, which both servers accept."""
+        """Whether RESTORE of a hash with field expiry is propagated as plain commands, as Valkey needs."""
         self.flushes_lazily = False
         """Whether FLUSHALL and FLUSHDB without a mode mean ASYNC."""
         self.trusts_payloads = False
@@ -171,7 +171,7 @@ class Keyspace(KeyspaceState):
         while other.own_data:  # or `other.close` would flush it
             index, data = other.own_data.popitem()
             self.own_data.setdefault(index, {}).update(data)
-        self.set_module_data(self.module_data | other.module_data)
+        self.set_module_data(self.module_data | other.module_data)  # builds the indexes that `load` feeds
         for mine, theirs in zip(self.databases, other.databases, strict=True):
             for key, value in theirs.items():
                 mine.load(key, value, theirs.expiry(key))
@@ -182,12 +182,12 @@ class Keyspace(KeyspaceState):
         """Replace the contents with those of `other`, after a full sync. Do not use `other` again."""
         for database in self.databases:
             database.drop_all(lazily=True)
-        self.local_expiries.clear()
+        self.local_expiries.clear()  # these TTLs were set on keys that are now gone
         self.functions = other.functions
         self.module_data = other.module_data
         self.own_data = other.own_data
-        other.own_data = {}
-        self.value_types |= other.value_types
+        other.own_data = {}  # or `other.close` would flush it
+        self.value_types |= other.value_types  # wakes the timers of plug-ins whose types were loaded
         for mine, theirs in zip(self.databases, other.databases, strict=True):
             mine.exchange_keys(theirs)
             mine.build_indexes()  # in case one was added or removed during the load

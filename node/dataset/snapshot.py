@@ -137,7 +137,7 @@ class SnapshotIterator:
 
     def step(self, budget: int) -> bool:
         """Write about `budget` bytes. Returns True when the snapshot is complete."""
-        self.write_early()
+        self.write_early()  # a cursor that is done may still hold strings, and is closed below
         while budget > 0 and not self.done:
             if self._large:
                 budget -= self._write_piece()

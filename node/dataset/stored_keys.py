@@ -63,9 +63,10 @@ class StoredKeys(KeyAccess):
         self.store, other.store = other.store, self.store
         self.indexes, other.indexes = other.indexes, self.indexes
         for database in (self, other):
+            # After a full sync, the two belong to different keyspaces, which count memory and fill indexes.
             database.store.keyspace = database.indexes.account = database.keyspace
             database.keyspace.fills_indexes |= bool(database.indexes.filling)
-            if self._held or other._held:
+            if self._held or other._held:  # the store and the indexes have brought the other's hidden slots
                 database._apply_hidden()
 
     def __len__(self) -> int:
@@ -100,7 +101,7 @@ class StoredKeys(KeyAccess):
         """After a flush, drop the module data of this database, and the indexes that it has defined."""
         if self.has_own_data:
             for data in self.keyspace.own_data.pop(self.index, {}).values():
-                self.keyspace.changes += data.flushed()
+                self.keyspace.changes += data.flushed()  # True if the flush has changed the data
             self.build_indexes()
 
     # --- indexes -----------------------------------------------------------------------------------
@@ -115,7 +116,7 @@ class StoredKeys(KeyAccess):
         A type calls this from `ModuleValue.stored`, so that databases without its values pay nothing.
         """
         if factory not in self.indexes.by_factory:
-            self.indexes.on_demand.append(factory)
+            self.indexes.on_demand.append(factory)  # so that `build_indexes` keeps it
             self.indexes.add(factory).slots_hidden(self._hidden)
         return self.index_of(factory)
 
@@ -135,6 +136,7 @@ class StoredKeys(KeyAccess):
         for factory, index in indexes.by_factory.items():
             if factory not in wanted:
                 indexes.drop(factory)
+                # Free it in steps, since it may be large.
                 self.keyspace.discarded_values.add_index(index, self.keyspace.data_bytes)
         for factory in wanted:
             if factory not in indexes.by_factory:
@@ -153,7 +155,7 @@ class StoredKeys(KeyAccess):
         items = ((key, self.store.get(key)) for key in self.visible_keys())
         has_many = len(self) > MAX_KEYS_FILLED_AT_ONCE
         if index.fills_in_background and (has_many or not index.is_quick_to_fill(items)):
-            self.keyspace.fills_indexes = True
+            self.keyspace.fills_indexes = True  # the server then continues the scan in each turn
         else:
             while factory in self.indexes.filling:
                 self.indexes.fill_one(self.store, factory)
@@ -257,7 +259,7 @@ class StoredKeys(KeyAccess):
         for index in self.indexes.by_factory.values():
             index.slots_hidden(self._hidden)
         if self.paused_bits:
-            self.expiring_hashes.pause(self._held)
+            self.expiring_hashes.pause(self._held)  # `slots_hidden` has paused only the hidden slots
 
     def is_visible(self, key: bytes) -> bool:
         return self.store.get(key) is not None and not self.is_hidden(key)
@@ -302,6 +304,7 @@ class StoredKeys(KeyAccess):
                 return _reverse_bits(position) * SLOT_COUNT + slot, found
             wanted = min(count - len(found), BATCH_SIZE)
             position = position if occupied == slot else 0
+            # `whole_slots` is the fast path for small slots, but it would not skip hidden ones.
             if position or self._hidden or self.store.count_in_slot(occupied) > wanted:
                 position, keys = self.store.scan_slot(occupied, position, wanted)
                 slot = occupied if position else occupied + 1
@@ -325,7 +328,7 @@ class StoredKeys(KeyAccess):
     def sample_expiring(self, rng: Random, count: int) -> list[bytes]:
         """`sample` the keys that have an expiry."""
         keys = self._draw_visible(self.store.sample_expiring, rng, count)
-        if not keys and (first := self.store.next_expiry()) is not None:
+        if not keys and (first := self.store.next_expiry()) is not None:  # it skips the hidden slots
             return [first[1]]
         return keys
 

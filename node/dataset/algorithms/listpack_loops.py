@@ -251,6 +251,7 @@ class _Walk:
         at = self.at
         self.at = _checked_following(self.data, at, self.end)
         self.count += 1
+        # Readers use `_following`, which assumes a minimal length. Only a long element can be padded.
         if self.at - at > 127 and self.at != _following(self.data, at):
             raise ValueError("a length is padded")
         return at

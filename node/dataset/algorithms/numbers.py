@@ -138,7 +138,7 @@ def parse_range_end(text: bytes) -> float | None:
 
 def require_float(text: bytes, error: str = NOT_A_FLOAT) -> float:
     """`parse_float`, or a CommandError with the given text."""
-    number = parse_plain_decimal(text) or parse_float(text)
+    number = parse_plain_decimal(text) or parse_float(text)  # the first spares most numbers a call
     if number is None:
         raise CommandError(error)
     return number

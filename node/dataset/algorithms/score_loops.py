@@ -30,6 +30,7 @@ def intersect(
     for member, score in pairs:
         total = totals.get(member)
         if total is not None:
+            # Unlike in `unite`, a NaN product is passed on. It makes a SUM 0, and MIN and MAX ignore it.
             common[member] = combined(total, score * weight, aggregate)
     return common
 

@@ -90,7 +90,7 @@ def watch_fields(database: HashStore, key: bytes, value: Value) -> None:
     index.put(key, value)
     if not index.types:
         index.types = (ExpiringHash,)
-        database.indexes.refresh()
+        database.indexes.refresh()  # it reads `types` again, and then reports such hashes to the index
 
 
 def live_fields(
@@ -136,7 +136,7 @@ def expire_due_fields(database: HashStore, limit: int) -> int:
         if isinstance(value, ExpiringHash):
             value, count = _expire_fields(database, key, value, limit - expired)
             expired += max(count, 1)
-            watch_fields(database, key, value)
+            watch_fields(database, key, value)  # `pop_due` has unlisted it, but it may have more expiries
     return expired
 
 
@@ -159,7 +159,7 @@ def _expire_fields(
             fields.append(field)
     keyspace.expired_fields += len(fields)
     database.recount(key)
-    database.report(key, Change.FIELDS_EXPIRED, "hexpired", fields)
+    database.report(key, Change.FIELDS_EXPIRED, "hexpired", fields)  # an observer propagates the HDEL
     if not value:
-        database.drop(key, "del")
+        database.drop(key, "del")  # that HDEL also deletes the key on replicas
     return value, len(fields)

@@ -54,7 +54,7 @@ def list_stream(database: StreamStore, key: bytes, stream: Stream) -> None:
     Call this when a stream has got its first message, its limits or a released entry.
     """
     if (index := newer_streams(database)) is None:
-        database.indexes.on_demand.append(NewerStreams)
+        database.indexes.on_demand.append(NewerStreams)  # or `build_indexes` would drop it as unwanted
         index = cast(NewerStreams, database.indexes.add(NewerStreams))
     slot = key_slot(key)
     at_ms = database.keyspace.now_ms + VISIT_EVERY_MS
@@ -81,7 +81,7 @@ def visit_due_streams(database: StreamStore, limit: int) -> bool:
         if not isinstance(stream := database.stored(key), Stream):
             continue
         if stream.producers is not None and stream.producers.tracked:
-            stream = database.writable(key, stream)
+            stream = database.writable(key, stream)  # a snapshot in progress saves it first, or keeps it
             assert stream.producers is not None
             limit -= stream.producers.expire(now_ms, limit)
             database.recount(key)

@@ -68,7 +68,7 @@ class KeyCursor:
     def advance(self, budget: int) -> Record | None:
         """Fill `strings` up to about `budget` bytes. Returns the first key that does not belong there."""
         budget = min(budget, MAX_BATCH_BYTES)
-        max_skipped = self.skipped + MAX_BATCH_KEYS
+        max_skipped = self.skipped + MAX_BATCH_KEYS  # ends a call that finds only changed keys
         record = None
         while record is None and self.strings.size < budget and self.skipped < max_skipped:
             if not self._rest:
@@ -105,10 +105,11 @@ class KeyCursor:
             value = None if key in changed else self._store.tables[slot].get(key)
             changed[key] = None
         else:
+            # The current slot, or one that is done or was empty. Only the current one has keys left.
             value = self._rest.pop(key, None)
         if value is None:
             return False
-        if record := self._deliver(slot, {key: value}, 1):
+        if record := self._deliver(slot, {key: value}, 1):  # a budget of 1 is enough for one key
             self.early.append(record)
             return True
         return len(self.strings.pairs) >= MAX_BATCH_KEYS or self.strings.size >= MAX_BATCH_BYTES

@@ -111,7 +111,7 @@ class ScoreIndex:
             self._sizes.add(chunk % len(self._lasts), -1)
         if len(scores) < self._limit >> 3:
             self._rebalance(chunk % len(self._lasts))
-        elif position:
+        elif position:  # taking the first pair leaves the chunk's last score as it is
             self._lasts[chunk] = scores[-1]
         return taken
 
@@ -242,7 +242,7 @@ class ScoreIndex:
 
     def _before(self, chunk: int) -> int:
         """How many pairs the chunks before this one hold."""
-        if chunk < 2:
+        if chunk < 2:  # so that a small set never builds the tree
             return len(self._scores[0]) if chunk else 0
         return self._sums.before(chunk)
 

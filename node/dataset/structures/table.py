@@ -106,7 +106,7 @@ class Table(dict[bytes, V], Generic[V]):
         """Up to `count` different keys, each equally likely, in O(count)."""
         if count >= len(self):
             return list(self)
-        if count * 3 > len(self):
+        if count * 3 > len(self):  # single draws would often hit a key again
             return rng.sample(list(self), count)
         drawn: dict[bytes, None] = {}
         while len(drawn) < count:
@@ -117,7 +117,7 @@ class Table(dict[bytes, V], Generic[V]):
         """Sample `count` keys with repeats, in O(count). An empty table gives none."""
         if not self:
             return []
-        if count * 3 > len(self):
+        if count * 3 > len(self):  # listing all keys is then O(count) too
             return rng.choices(list(self), k=count)
         return [self.random_key(rng) for _ in range(count)]
 

@@ -101,9 +101,9 @@ def _list_node_limits(limits: EncodingLimits) -> tuple[int, int]:
     """How many elements and bytes one listpack of a list holds. The sizes -1 to -5 mean 4 to 64 KB."""
     size = limits.list_max_listpack_size
     if size >= 0:
-        return max(size, 1), 8192
+        return max(size, 1), 8192  # Redis caps a node at 8 KB whatever its count
     max_bytes = 2048 << min(-size, 5)
-    return max_bytes // 2, max_bytes
+    return max_bytes // 2, max_bytes  # an element takes at least two bytes
 
 
 def _packed_size(element: bytes, max_bytes: int) -> int:

@@ -209,7 +209,10 @@ class ModuleData(Saved):
         return False
 
     def flushed(self) -> bool:
-        """Called after FLUSHALL, and after FLUSHDB in database 0. Return True if the data has changed."""
+        """Called after FLUSHALL, and after FLUSHDB in database 0. Return True if the data has changed.
+
+        The instance of a single database gets the call when that database is flushed.
+        """
         return False
 
 

@@ -62,7 +62,7 @@ class ListValue:
         result.head = self.head.copy()
         result.tail = self.tail.copy()
         result.size = self.size
-        result.nodes = self.nodes and self.nodes.copy()
+        result.nodes = self.nodes and self.nodes.copy()  # an empty one is shared, as packing replaces it
         return result
 
     # --- at the ends -------------------------------------------------------------------------------

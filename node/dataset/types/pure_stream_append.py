@@ -80,6 +80,7 @@ class NodeFiller:
         self.limits = limits
         self._allowed_entries = limits.max_entries or _NO_LIMIT
         self._allowed_bytes = limits.allowed_bytes
+        # Reserve the node's header, and the most by which an entry's strings can exceed its encoded values.
         others = node.size - len(node.packed) + _COUNTS_GROW_BY
         others += len(b"".join(node.fields)) + _NUMBERS_SAVE * len(node.fields)
         self._safe_bytes = self._allowed_bytes - others
@@ -125,7 +126,7 @@ class NodeFiller:
             or content < NO_NUMBER  # it may have to be encoded as an integer
             or size >= SHORT_TEXT_BYTES
             or delta > self._max_delta
-            or at + size + 2 >= self._safe_bytes
+            or at + size + 2 >= self._safe_bytes  # 2: the bytes before and after a short string
             or len(offsets) + node.deleted >= self._allowed_entries
         ):
             return b""

@@ -145,7 +145,7 @@ class Groups(dict[bytes, ConsumerGroup]):
     def pop(self, name: bytes, /, *default: Any) -> Any:
         if (group := self.get(name)) is not None:
             self.tally.memory_bytes -= len(name) + group.memory_bytes
-            group.tally = Tally()
+            group.tally = Tally()  # so that later changes to the group do not count for the stream
         return super().pop(name, *default)
 
     def check(self) -> None:

@@ -120,7 +120,7 @@ class StreamEntries:
     def set_last_id(self, last_id: int) -> None:
         """Set the last id. It may be smaller than the ids of deleted entries."""
         self.last_id = last_id
-        self.filler = None
+        self.filler = None  # its fast path would continue from the id that it has cached
 
     def delete(self, entry_id: int) -> bool:
         """Delete an entry. Returns False if it does not exist."""
@@ -328,5 +328,6 @@ class StreamEntries:
         if self._has_gaps_from(entry_id):
             return False
         node = self.nodes.first()
+        # A shortcut: the first live entry is then at or before the id, and `first_id` need not be decoded.
         is_past_first_node = node is not None and node.last_id <= entry_id and len(node.offsets) > 0
         return is_past_first_node or entry_id >= self.first_id

@@ -168,6 +168,7 @@ class Producers:
     def pieces(self) -> list[object]:
         """Return the chunks of both indexes, so that a deleted stream can be freed in steps."""
         chunks = self.by_name.chunks
+        # A piece that can be called gives further pieces, so `copy` lets each producer be freed on its own.
         return [*self._by_time.chunks, *[keys for keys, _ in chunks], *[each.copy for _, each in chunks]]
 
     def check(self) -> None:
