@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from string import ascii_letters, digits
 
 from shoal.node.resp.inline import UnbalancedQuotes, split_words
@@ -39,6 +40,13 @@ def split_header(code: bytes) -> tuple[bytes, bytes]:
     if engine[2:].lower() != b"lua":
         raise CommandError(b"ERR Engine '" + engine[2:] + b"' not found")
     return name, code[len(line) :]
+
+
+def declared_name(code: bytes) -> bytes:
+    """Return a library's name even if `split_header` refuses its header, as for another engine."""
+    header = code.partition(b"\n")[0]
+    found = re.search(rb"(?i)name=[\"']?(\w+)", header)
+    return found[1] if found else b""
 
 
 def is_name(name: bytes) -> bool:

@@ -4,7 +4,8 @@ Their sources are part of the keyspace, and are saved, loaded and replicated wit
 sources need not know about Lua: the libraries are recompiled on their next use.
 
 A node that cannot import Lua keeps each library uncompiled, with its source and no functions. So it still
-saves, replicates and deletes what a file, its primary or the shared state has brought.
+saves, replicates and deletes what a file, its primary or the shared state has brought. It keeps a
+snapshot's library that fails to compile in the same way.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ from typing import TYPE_CHECKING
 from shoal.cluster.effects import Level
 from shoal.node.resp.replies import CommandError
 from shoal.node.scripting.lazy_interpreter import LazyInterpreter
-from shoal.node.scripting.library_header import BAD_NAME, is_name, split_header
+from shoal.node.scripting.library_header import BAD_NAME, declared_name, is_name, split_header
 from shoal.node.scripting.shebang import FLAG_NAMES, ScriptFlag
 from shoal.node.server.scripting.runnable import Runnable
 from shoal.node.server.scripting.script_api import ScriptApi
@@ -27,6 +28,11 @@ if TYPE_CHECKING:
     from shoal.node.scripting.interpreter import RegisteredFunction
 
 NAME_OF_LIBRARIES = b"@user_function"
+
+LOAD_LIMIT_NS = 500_000_000
+"""How long a client's new library may take to register its functions."""
+RELOAD_LIMIT_NS = 30_000_000_000
+"""The same for a library that a server has accepted before, so that a busy machine does not lose it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,6 +50,8 @@ class Library:
     name: bytes
     code: bytes
     functions: dict[bytes, Function] = field(default_factory=dict)
+    is_broken: bool = False
+    """Whether it has failed to compile. It then has no functions, and stays only for its source."""
 
 
 class Functions:
@@ -85,7 +93,7 @@ class Functions:
 
     def require_compiled(self) -> None:
         """Compile the libraries that arrived without Lua. Raises CommandError if it is still missing."""
-        if not all(library.functions for library in self.libraries.values()):
+        if not all(library.functions or library.is_broken for library in self.libraries.values()):
             self.interpreter.get()
             self._recompile()
 
@@ -96,9 +104,9 @@ class Functions:
 
     # --- changing them -----------------------------------------------------------------------------
 
-    def load(self, code: bytes, *, replace: bool) -> bytes:
+    def load(self, code: bytes, *, replace: bool, is_replay: bool) -> bytes:
         """Add a library and return its name. An error changes nothing."""
-        self._store(self.with_loaded(code, replace=replace))
+        self._store(self.with_loaded(code, replace=replace, is_replay=is_replay))
         return split_header(code)[0]
 
     def delete(self, *names: bytes) -> None:
@@ -109,20 +117,20 @@ class Functions:
         self.interpreter.discard()
         self._store({})
 
-    def restore(self, codes: Iterable[bytes], *, flush: bool, replace: bool) -> None:
+    def restore(self, codes: Iterable[bytes], *, flush: bool, replace: bool, is_replay: bool) -> None:
         """Add the libraries of a payload, all or none."""
-        self._store(self.with_restored(codes, flush=flush, replace=replace))
+        self._store(self.with_restored(codes, flush=flush, replace=replace, is_replay=is_replay))
 
     # --- the libraries after a change, or its error -------------------------------------------------
 
-    def with_loaded(self, code: bytes, *, replace: bool) -> dict[bytes, Library]:
+    def with_loaded(self, code: bytes, *, replace: bool, is_replay: bool = False) -> dict[bytes, Library]:
         """Return the libraries as they would be after FUNCTION LOAD. Raises CommandError."""
         name, _ = split_header(code)
         libraries = self.libraries
         if name in libraries and not replace:
             raise CommandError(b"ERR Library '" + name + b"' already exists", is_conflict=True)
         others = {known: library for known, library in libraries.items() if known != name}
-        return {**others, name: self._compile(code, others)}
+        return {**others, name: self._compile(code, others, is_replay=is_replay)}
 
     def without(self, *names: bytes) -> dict[bytes, Library]:
         """Return the libraries as they would be after deleting these.
@@ -135,7 +143,9 @@ class Functions:
                 raise CommandError("ERR Library not found", is_conflict=True)
         return libraries
 
-    def with_restored(self, codes: Iterable[bytes], *, flush: bool, replace: bool) -> dict[bytes, Library]:
+    def with_restored(
+        self, codes: Iterable[bytes], *, flush: bool, replace: bool, is_replay: bool = False
+    ) -> dict[bytes, Library]:
         """Return the libraries as they would be after FUNCTION RESTORE. Raises CommandError."""
         libraries = {} if flush else dict(self.libraries)
         for code in codes:
@@ -143,7 +153,7 @@ class Functions:
             if name in libraries and not replace:
                 raise CommandError(b"ERR Library " + name + b" already exists", is_conflict=True)
             libraries.pop(name, None)
-            libraries[name] = self._compile(code, libraries)
+            libraries[name] = self._compile(code, libraries, is_replay=is_replay)
         return libraries
 
     def _store(self, libraries: dict[bytes, Library]) -> None:
@@ -165,20 +175,24 @@ class Functions:
     # --- compiling ---------------------------------------------------------------------------------
 
     def _recompile(self) -> None:
-        """Compile the sources that a snapshot brought. An invalid library is logged and skipped."""
+        """Compile the sources that a snapshot brought. One that fails is logged, and kept as broken."""
         self.interpreter.discard()
         libraries: dict[bytes, Library] = {}
         for code in self._keyspace.functions:
             try:
-                library = self._compile(code, libraries)
-                libraries[library.name] = library
+                library = self._compile(code, libraries, is_replay=True)
             except CommandError as error:
-                text = f"A library of functions cannot be loaded: {error}"
+                library = Library(declared_name(code), code, is_broken=True)
+                text = f"The library {library.name!r} cannot be loaded, and has no functions: {error}"
                 self._context.log(Level.WARNING, text)
+            libraries[library.name] = library
         self._index(libraries)
 
-    def _compile(self, code: bytes, others: dict[bytes, Library]) -> Library:
-        """Run a library's code; the functions it registers must have names that no other library uses."""
+    def _compile(self, code: bytes, others: dict[bytes, Library], *, is_replay: bool) -> Library:
+        """Run a library's code; the functions it registers must have names that no other library uses.
+
+        With `is_replay`, the code comes from a file, the primary or the shared state, and not from a client.
+        """
         name, source = split_header(code)
         library = Library(name, code)
         try:
@@ -197,11 +211,12 @@ class Functions:
             library.functions[registered.name] = self._function(registered)
             return None
 
-        self._api.loading_since_ns = self._context.clock_ns()
+        limit_ns = RELOAD_LIMIT_NS if is_replay else LOAD_LIMIT_NS
+        self._api.load_deadline_ns = self._context.clock_ns() + limit_ns
         try:
             found = interpreter.load_library(source, NAME_OF_LIBRARIES, accept)
         finally:
-            self._api.loading_since_ns = None
+            self._api.load_deadline_ns = None
         if not found:
             raise CommandError("ERR No functions registered")
         taken = {known.lower() for other in others.values() for known in other.functions}

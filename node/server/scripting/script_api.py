@@ -22,9 +22,6 @@ from shoal.support.releases import version_number
 if TYPE_CHECKING:
     from shoal.node.scripting.interpreter import Bridge, Interpreter
 
-LOAD_LIMIT_NS = 500_000_000
-"""How long a library may take to register its functions."""
-
 _LOAD_TIMEOUT = b"FUNCTION LOAD timeout"
 _KILLED = b"Script killed by user with SCRIPT KILL..."
 
@@ -43,8 +40,8 @@ class ScriptApi:
         self._timer = timer
         self.call = calls.call
         self._random = Lrand48(context.rng.getrandbits(32))
-        self.loading_since_ns: int | None = None
-        """When the library that is being loaded started to run."""
+        self.load_deadline_ns: int | None = None
+        """When the library that is being loaded must have registered its functions."""
 
     def new_interpreter(self) -> Interpreter:
         """Create a Lua state whose scripts run commands on this server. Raises CommandError."""
@@ -89,13 +86,13 @@ class ScriptApi:
         The interpreter calls this regularly. Returns an error text to abort the script.
 
         Beyond `busy-reply-threshold`, each call suspends the script for a turn, so that the node can answer
-        BUSY and receive SCRIPT KILL. A library that is being loaded is aborted after `LOAD_LIMIT_NS` instead.
+        BUSY and receive SCRIPT KILL. A library that is being loaded is aborted at its deadline instead.
         """
         run = self._calls.running
         now_ns = self._timer.clock_ns()
         if run is None:
-            began_ns = self.loading_since_ns
-            return _LOAD_TIMEOUT if began_ns is not None and now_ns - began_ns > LOAD_LIMIT_NS else None
+            deadline_ns = self.load_deadline_ns
+            return _LOAD_TIMEOUT if deadline_ns is not None and now_ns > deadline_ns else None
         threshold_ms = self._context.config.busy_reply_threshold
         elapsed_ms = (now_ns - run.started_ns) // 1_000_000
         if not threshold_ms or elapsed_ms < threshold_ms:
