@@ -354,7 +354,7 @@ class KeyAccess:
     def _track_local_expiry(self, key: bytes) -> None:
         """Queue a key that got its TTL on a writable replica, because the primary sends no DEL for it."""
         if self.keyspace.hides_expired:  # a client's write, on a node that does not delete expired keys
-            self.keyspace.local_expiries[self.index, key] = None
+            self.keyspace.local_expiries[self.index, key] = self.store.expiry(key)
 
     def _handle_expired(self, key: bytes) -> Value | None:
         """Return what a command may see of a key that is missing or expired. A primary deletes it."""

@@ -87,12 +87,14 @@ class Keyspace(KeyspaceState):
         Clients of a writable replica gave these keys their TTL, so the primary sends no DEL for them.
         """
         queue = self.local_expiries
-        for index, key in list(islice(queue, limit)):
+        for (index, key), at_ms in list(islice(queue.items(), limit)):
             del queue[index, key]
             database = self.databases[index]
+            if database.expiry(key) != at_ms:  # if the primary has set this one, it may yet extend it
+                continue
             database.expire_if_due(key)
             if database.expiry(key) is not None:
-                queue[index, key] = None
+                queue[index, key] = at_ms
 
     def set_lfu(self, settings: LfuSettings | None) -> None:
         """Start to count accesses for LFU, or stop with None."""

@@ -57,8 +57,8 @@ class KeyspaceState:
         """Whether this is a primary that is neither paused nor loading. `server/state/gates.py` sets it."""
         self.is_replaying = False
         """Whether the running command has first run elsewhere. Only `Replaying` sets it."""
-        self.local_expiries: dict[tuple[int, bytes], None] = {}
-        """An ordered set of (database, key): the keys that a client of a writable replica gave a TTL."""
+        self.local_expiries: dict[tuple[int, bytes], int | None] = {}
+        """The expiry that a client of a writable replica has given to each (database, key)."""
         self.lfu_settings: LfuSettings | None = None
         """None unless an LFU policy is set."""
         self.saves_access_info = False

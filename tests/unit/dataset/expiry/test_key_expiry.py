@@ -223,3 +223,20 @@ def test_a_writable_replica_deletes_only_its_own_expired_keys() -> None:
     keyspace.expire_local_keys(10)
     assert sorted(database.keys()) == [b"later", b"persisted", b"replicated"]
     assert list(keyspace.local_expiries) == [(0, b"later")]
+
+
+def test_a_writable_replica_keeps_a_key_that_its_primary_has_overwritten() -> None:
+    """The primary's next command may still extend the key's life."""
+    keyspace = Keyspace(1)
+    keyspace.now_ms = NOW_MS
+    keyspace.owns_expiry = False
+    database = keyspace.databases[0]
+    database.set_until(b"key", b"local", NOW_MS + 5)
+    with Replaying(keyspace):
+        database.set_until(b"key", b"replicated", NOW_MS + 1)
+
+    keyspace.now_ms += 10
+    keyspace.expire_local_keys(10)
+    with Replaying(keyspace):
+        assert database.peek(b"key") == b"replicated"
+    assert not keyspace.local_expiries
