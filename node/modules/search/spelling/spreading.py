@@ -114,7 +114,7 @@ def ft_dictdigest(call: Call) -> Reply:
     """
     stamps = call.module_data(Stamps)
     if not call.has_slots:
-        stamps.at_flush = 0
+        stamps.at_flush = 0  # that was no flush of a shard, even if this node becomes one
     return [stamps.digests(), stamps.at_flush if call.has_slots else None]
 
 
