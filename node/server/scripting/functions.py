@@ -5,7 +5,7 @@ sources need not know about Lua: the libraries are recompiled on their next use.
 
 A node that cannot import Lua keeps each library uncompiled, with its source and no functions. So it still
 saves, replicates and deletes what a file, its primary or the shared state has brought. It keeps a
-snapshot's library that fails to compile in the same way.
+saved library that fails to compile in the same way.
 """
 
 from __future__ import annotations
@@ -109,6 +109,17 @@ class Functions:
         self._store(self.with_loaded(code, replace=replace, is_replay=is_replay))
         return split_header(code)[0]
 
+    def load_from_aof(self, code: bytes, *, replace: bool) -> bytes:
+        """Like `load`, but keep a library that fails as broken, because a rewrite saves broken ones too."""
+        try:
+            return self.load(code, replace=replace, is_replay=True)
+        except CommandError as error:
+            if error.is_conflict:
+                raise
+            library = self._report_broken(code, error)
+        self._store({**self.libraries, library.name: library})
+        return library.name
+
     def delete(self, *names: bytes) -> None:
         self._store(self.without(*names))
 
@@ -182,11 +193,16 @@ class Functions:
             try:
                 library = self._compile(code, libraries, is_replay=True)
             except CommandError as error:
-                library = Library(declared_name(code), code, is_broken=True)
-                text = f"The library {library.name!r} cannot be loaded, and has no functions: {error}"
-                self._context.log(Level.WARNING, text)
+                library = self._report_broken(code, error)
             libraries[library.name] = library
         self._index(libraries)
+
+    def _report_broken(self, code: bytes, error: CommandError) -> Library:
+        """Log why this code has failed to compile, and return a broken library that keeps it."""
+        library = Library(declared_name(code), code, is_broken=True)
+        text = f"The library {library.name!r} cannot be loaded, and has no functions: {error}"
+        self._context.log(Level.WARNING, text)
+        return library
 
     def _compile(self, code: bytes, others: dict[bytes, Library], *, is_replay: bool) -> Library:
         """Run a library's code; the functions it registers must have names that no other library uses.

@@ -2,8 +2,12 @@
 
 from __future__ import annotations
 
-import pytest
+from pathlib import Path
 
+import pytest
+import trio
+
+from tests.unit.runtime.disk.aof_node import AofNode, loaded
 from tests.unit.server.client import World
 from tests.unit.server.replication.pair import linked_pair
 
@@ -53,3 +57,19 @@ def test_a_saved_library_that_fails_stays_until_it_is_deleted(code: bytes) -> No
     ]
     assert ask("FUNCTION", "DELETE", "bad") == "OK"
     assert world.server.keyspace.functions == (OTHER,)
+
+
+@pytest.mark.parametrize("code", [b"#!lua name=bad\nerror('no')", b"#!js name=bad\n"])
+async def test_a_library_that_fails_survives_a_rewrite_without_a_preamble(
+    tmp_path: Path, code: bytes
+) -> None:
+    node = AofNode(tmp_path, aof_use_rdb_preamble=False)
+    node.start()
+    node.server.keyspace.functions = (code, OTHER)
+    async with trio.open_nursery() as nursery:
+        node.append_only.run_with(nursery.start_soon)
+        node.run("BGREWRITEAOF")
+        await node.rewrite_done()
+    restarted = loaded(tmp_path)
+    assert restarted.server.keyspace.functions == (code, OTHER)
+    assert restarted.run("FCALL", "g", 0) == 8
