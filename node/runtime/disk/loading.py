@@ -222,5 +222,5 @@ def _merge_rdb(server: Server, path: Path, *, replace: bool) -> None:
             raise RdbError("the file is cut short")
         if not replace and server.keyspace.shares_keys_with(loaded):
             raise RdbError("a key of it is there already")
-        server.scripts.functions.restore(loaded.functions, flush=False, replace=replace, is_replay=True)
+        server.scripts.functions.restore(loaded.functions, flush=False, replace=replace)
         server.keyspace.merge(loaded)

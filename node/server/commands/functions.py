@@ -312,7 +312,7 @@ def function_restore(session: ServerSession, payload: bytes, *policy: bytes) -> 
         session.server.scripts.functions.require_lua()
     if shared := session.shared_state:
         return shared.change(session, partial(shared.libraries.restore, codes, flush=flush, replace=replace))
-    session.server.scripts.functions.restore(codes, flush=flush, replace=replace, is_replay=session.is_replay)
+    session.server.scripts.functions.restore(codes, flush=flush, replace=replace)
     # Some replicas would refuse a payload without a checksum.
     if (portable := with_checksum(payload)) is not payload:
         session.propagate(b"FUNCTION", b"RESTORE", portable, *policy)

@@ -128,9 +128,9 @@ class Functions:
         self.interpreter.discard()
         self._store({})
 
-    def restore(self, codes: Iterable[bytes], *, flush: bool, replace: bool, is_replay: bool) -> None:
+    def restore(self, codes: Iterable[bytes], *, flush: bool, replace: bool) -> None:
         """Add the libraries of a payload, all or none."""
-        self._store(self.with_restored(codes, flush=flush, replace=replace, is_replay=is_replay))
+        self._store(self.with_restored(codes, flush=flush, replace=replace))
 
     # --- the libraries after a change, or its error -------------------------------------------------
 
@@ -154,9 +154,7 @@ class Functions:
                 raise CommandError("ERR Library not found", is_conflict=True)
         return libraries
 
-    def with_restored(
-        self, codes: Iterable[bytes], *, flush: bool, replace: bool, is_replay: bool = False
-    ) -> dict[bytes, Library]:
+    def with_restored(self, codes: Iterable[bytes], *, flush: bool, replace: bool) -> dict[bytes, Library]:
         """Return the libraries as they would be after FUNCTION RESTORE. Raises CommandError."""
         libraries = {} if flush else dict(self.libraries)
         for code in codes:
@@ -164,7 +162,7 @@ class Functions:
             if name in libraries and not replace:
                 raise CommandError(b"ERR Library " + name + b" already exists", is_conflict=True)
             libraries.pop(name, None)
-            libraries[name] = self._compile(code, libraries, is_replay=is_replay)
+            libraries[name] = self._compile(code, libraries, is_replay=True)
         return libraries
 
     def _store(self, libraries: dict[bytes, Library]) -> None:
@@ -207,7 +205,7 @@ class Functions:
     def _compile(self, code: bytes, others: dict[bytes, Library], *, is_replay: bool) -> Library:
         """Run a library's code; the functions it registers must have names that no other library uses.
 
-        With `is_replay`, the code comes from a file, the primary or the shared state, and not from a client.
+        With `is_replay`, the code is not new: it comes from a file, a dump, the primary or the shared state.
         """
         name, source = split_header(code)
         library = Library(name, code)

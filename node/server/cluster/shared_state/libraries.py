@@ -174,7 +174,7 @@ class SharedLibraries:
         """
         try:
             if codes:
-                self._functions.restore(codes, flush=False, replace=True, is_replay=True)
+                self._functions.restore(codes, flush=False, replace=True)
         except CommandError as error:
             return error
         for code in codes:

@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 import trio
 
+from shoal.node.persistence.functions_payload import dump_functions
 from tests.unit.runtime.disk.aof_node import AofNode, loaded
 from tests.unit.server.client import World
 from tests.unit.server.replication.pair import linked_pair
@@ -24,6 +25,13 @@ def test_only_a_new_library_is_refused_after_half_a_second() -> None:
     assert "FUNCTION LOAD timeout" in ask("FUNCTION", "LOAD", SLOW)
     world.server.keyspace.functions = (SLOW,)  # as a snapshot's loader does
     assert ask("FCALL", "f", 0) == 7
+
+
+def test_a_slow_library_is_restored_from_a_dump() -> None:
+    world = World()
+    ask = world.client()
+    world.timer.step_us = STALL_US
+    assert ask("FUNCTION", "RESTORE", dump_functions([SLOW])) == "OK"
 
 
 def test_a_stalling_replica_loads_the_library_of_its_primary(monkeypatch) -> None:
