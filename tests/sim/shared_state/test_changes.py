@@ -285,6 +285,25 @@ def test_of_concurrent_libraries_with_the_same_function_the_same_one_wins_everyw
     assert not libraries_of(cluster.nodes[3])
 
 
+def test_a_clash_of_function_names_keeps_the_source_of_a_broken_local_library():
+    cluster = Sharing(replicas=(1, 0, 0))
+    for node in cluster.shards[0]:
+        node.server.keyspace.functions = (b"#!js name=broken\n", library("local", function="lib").encode())
+    cluster.ask(cluster.nodes[2], *LOAD)
+    cluster.run(2000)
+    assert [set(libraries_of(node)) for node in cluster.shards[0]] == [{"broken", "lib"}] * 2
+
+
+def test_a_shared_library_wins_a_clash_that_a_snapshot_brings():
+    """A node without Lua cannot see the clash, and saves both libraries."""
+    cluster = Sharing()
+    cluster.ask(cluster.nodes[0], *LOAD)
+    keyspace = cluster.nodes[1].server.keyspace
+    keyspace.functions = (library("local", 2, "lib").encode(), *keyspace.functions)
+    cluster.run(2000)
+    assert cluster.ask(cluster.nodes[1], "FCALL", "lib", 0) == 1
+
+
 def test_all_nodes_can_take_many_changes_at_once():
     cluster = Sharing(replicas=(1, 1, 1))
     clients = [cluster.connect(node) for node in cluster.nodes]

@@ -128,7 +128,9 @@ class SharedLibraries:
         self._delete(
             [name for name in present if name in self.entries and present[name].code != wanted.get(name)]
         )
-        missing = [code for name, code in wanted.items() if name not in self._functions.libraries]
+        # A broken library is tried again, because it may only have lost a function name to another one.
+        working = {name for name, each in self._functions.libraries.items() if not each.is_broken}
+        missing = [code for name, code in wanted.items() if name not in working]
         error = self._load(missing)
         if error:
             self._load_in_order(wanted)
@@ -149,10 +151,15 @@ class SharedLibraries:
 
     def _load_in_order(self, wanted: dict[bytes, bytes]) -> None:
         """Reload all libraries, newest first, so that all nodes resolve a clash of function names alike."""
-        own = {name: each.code for name, each in self._functions.libraries.items() if name not in wanted}
-        self._functions.flush()
-        self._propagate(b"FLUSH")
-        self._load_each(wanted | own)
+        present = self._functions.libraries
+        own = {name: each.code for name, each in present.items() if name not in wanted and not each.is_broken}
+        reloaded = wanted | own
+        if present.keys() <= reloaded.keys():
+            self._functions.flush()
+            self._propagate(b"FLUSH")
+        else:  # a broken local library stays, because its source could not be loaded again
+            self._delete([name for name in present if name in reloaded])
+        self._load_each(reloaded)
 
     def _load_each(self, codes: dict[bytes, bytes]) -> None:
         """Load libraries one by one, so that one which fails does not keep out the rest."""
