@@ -31,7 +31,7 @@ class Settings:
     address: Address
     users: Mapping[bytes, User] | None = field(default=None, repr=False)
     functions: Mapping[bytes, bytes] | None = None
-    """The code of each library."""
+    """The code of each library that has functions. One that has failed to load cannot be copied."""
     directives: Directives | None = field(default=None, repr=False)
     refusals: Mapping[str, str] = field(default_factory=dict)
     """Why it does not tell, by the name of the field."""
@@ -53,7 +53,7 @@ async def read_settings(link: Client) -> Settings:
     return Settings(
         link.address,
         None if users is None else {user.name: user for user in map(User.parse, _strings(users))},
-        None if functions is None else dict(map(_library, functions)),
+        None if functions is None else dict(map(_library, filter(_has_functions, functions))),
         None if directives is None else {text_of(name): value for name, value in _pairs(directives).items()},
         {
             subject: f"{link.address} refuses {' '.join(command[:2])} ({reason_of(reply)})"
@@ -119,6 +119,14 @@ def _strings(reply: Reply) -> list[bytes]:
 def _pairs(items: Sequence[Reply]) -> dict[bytes, bytes]:
     pairs = zip(items[::2], items[1::2], strict=False)
     return {name: value for name, value in pairs if isinstance(name, bytes) and isinstance(value, bytes)}
+
+
+def _has_functions(library: Reply) -> bool:
+    """Whether an entry of FUNCTION LIST names a function."""
+    match library:
+        case [b"library_name", _, b"engine", _, b"functions", [], *_]:
+            return False
+    return True
 
 
 def _library(reply: Reply) -> tuple[bytes, bytes]:

@@ -8,6 +8,8 @@ from pathlib import Path
 
 import pytest
 
+from shoal.node.persistence.rdb_format import FUNCTION2
+from shoal.node.persistence.rdb_primitives import encode_string
 from tests.cli.conftest import SHOAL_SERVER, Nodes, ask, client, eventually, shoal
 from tests.cli.node_settings import ADMIN, APP, AS_ADMIN, LIBRARY, only_shoal, subjects, succeeds
 from tests.peers import REDIS7_SERVER, needs
@@ -95,6 +97,17 @@ def test_functions_reach_a_new_primary_by_any_means_that_the_user_has(nodes):
         assert (is_told, len(ask(new, "FUNCTION LIST"))) == (
             (True, 0) if lacking == cases[-1] else (False, 1)
         )
+
+
+@only_shoal
+def test_a_library_that_has_failed_to_load_does_not_keep_a_new_primary_out(nodes):
+    seed, (new,) = one_shard(nodes, "--enable-debug-command", "local"), nodes.start(1)
+    broken = bytes([FUNCTION2]) + encode_string(b"#!js name=broken\n")
+    file_of(nodes, seed).with_name("dump.rdb").write_bytes(b"REDIS0011" + broken + b"\xff" + bytes(8))
+    ask(seed, "DEBUG", "RELOAD", "NOSAVE")
+    ask(seed, "FUNCTION LOAD", LIBRARY)
+    succeeds("add-node", new, seed)
+    assert [len(ask(address, "FUNCTION LIST")) for address in (seed, new)] == [2, 1]
 
 
 @only_shoal
