@@ -1,1 +1,1 @@
-"""The C types with which the `*_loops.py` files of search are compiled."""
+"""The C types with which the inner loops of search are compiled."""
