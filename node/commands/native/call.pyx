@@ -25,7 +25,9 @@ cdef class NativeCall:
     """The running command. One object serves all clients."""
 
     def __cinit__(self):
-        self.attached, self.records, self.to_index = [], [], {}
+        self.attached = []
+        self.records = []
+        self.to_index = {}
 
     def __dealloc__(self):
         release(&self.reply)
@@ -37,26 +39,33 @@ cdef class NativeCall:
         cdef KeyspaceState keyspace = db.keyspace
         self.watchers = db.watchers
         observers = keyspace.observers
-        self.observed, self.observed_bookkeeping = observers.writes, observers.bookkeeping
+        self.observed = observers.writes
+        self.observed_bookkeeping = observers.bookkeeping
         self.reports_misses = observers.misses
-        self.now_ms, self.steady_ms = keyspace.now_ms, keyspace.steady_ms
-        self.lfu_settings, self.held_values = keyspace.lfu_settings, keyspace.held_values
+        self.now_ms = keyspace.now_ms
+        self.steady_ms = keyspace.steady_ms
+        self.lfu_settings = keyspace.lfu_settings
+        self.held_values = keyspace.held_values
         self.is_propagating = keyspace.is_propagating
         self.ignores_expiry = keyspace.is_replaying
         self.hides_expired = not (self.ignores_expiry or keyspace.owns_expiry)
-        self.session, self.keyspace, self.db = session, keyspace, db
+        self.session = session
+        self.keyspace = keyspace
+        self.db = db
         self.refresh()
 
     cdef int publish(self) except -1:
         """Bring the memory count and the indexes up to date, because Python is about to use the keys."""
         self.store.report_bytes()
         if self.to_index:
-            keys, self.to_index = self.to_index, {}
+            keys = self.to_index
+            self.to_index = {}
             self.db.update_indexes(keys)
 
     cdef int report(self) except -1:
         """Deliver the records of a command that is done. See `Database.report`."""
-        records, self.records = self.records, []
+        records = self.records
+        self.records = []
         for record in records:
             key, change, event = <tuple>record
             if change is WRITTEN:
@@ -68,7 +77,8 @@ cdef class NativeCall:
     cdef int refresh(self) except -1:
         """Read again what a Python handler may have changed, although it uses nothing but keys."""
         cdef KeyAccess db = <KeyAccess>self.db
-        self.store, self.indexed = <KeyStore?>db.store, db.indexes.filters
+        self.store = <KeyStore?>db.store
+        self.indexed = db.indexes.filters
         cdef int64_t other_bytes = db.keyspace.data_bytes - self.store.reported_bytes
         self.max_table_bytes = db.keyspace.max_data_bytes - other_bytes
 
@@ -96,7 +106,9 @@ cdef class NativeCall:
             return DECLINED
         self.wait = wait = KeyWait.__new__(KeyWait)  # its `__init__` is Python code
         wait.keys = tuple([to_bytes(self.argv[position]) for position in range(first, first + count)])
-        wait.kind, wait.timeout_ms, wait.needs_keys = kind, timeout_ms, False
+        wait.kind = kind
+        wait.timeout_ms = timeout_ms
+        wait.needs_keys = False
         wait.timeout_reply = wait.no_wait_reply = NULL_ARRAY
         wait.serve = wait.destination = wait.gone = wait.retry_at = None
         return DONE
@@ -161,7 +173,8 @@ cdef class NativeCall:
         cdef int[MAX_PREFETCHED] slots
         cdef int count = 0, position = 1 + step
         while position < self.argc:
-            keys[count], slots[count] = self.argv[position], slot_of(self.argv[position])
+            keys[count] = self.argv[position]
+            slots[count] = slot_of(self.argv[position])
             count += 1
             position += step
             if count == MAX_PREFETCHED or position >= self.argc:
@@ -204,7 +217,8 @@ cdef class NativeCall:
         if self.place.entry is NULL:  # it was just added
             locate(&self.store.table, self.place.key, self.place.slot_number, &self.place)
         key_table.remove(&self.store.table, &self.place)
-        self.place.entry, self._stored_class = NULL, None
+        self.place.entry = NULL
+        self._stored_class = None
 
     cdef int recount(self) except -1:
         """Count the container's memory. The caller does this after each handler that is done."""
@@ -218,7 +232,8 @@ cdef class NativeCall:
 
     cdef int _note_write(self, Entry* entry, type kind) except -1:
         cdef bint is_new = self.place.entry is NULL
-        self.place.entry, self._stored_class = NULL, kind  # it may have moved
+        self.place.entry = NULL  # it may have moved
+        self._stored_class = kind
         record_access(entry, self.steady_ms, None if is_new else self.lfu_settings)
         if self.indexed:
             self._note_for_indexes(kind)

@@ -100,8 +100,11 @@ cdef int _option_of(Slice word) noexcept:
 cdef bint _parse_increx(NativeCall call, int64_t* given) noexcept:
     """Fill in the number of each option, which may come once."""
     cdef int option, position = 2, seen = 0
-    given[BYINT], given[LBOUND], given[UBOUND] = 1, INT64_MIN, INT64_MAX
-    given[EXPIRY], given[ENX] = NO_EXPIRY, False
+    given[BYINT] = 1
+    given[LBOUND] = INT64_MIN
+    given[UBOUND] = INT64_MAX
+    given[EXPIRY] = NO_EXPIRY
+    given[ENX] = False
     while position < call.argc:
         option = _option_of(call.argv[position])
         position += 1 if option == ENX else 2

@@ -103,7 +103,9 @@ cdef int _write_degrees(NativeCall call, double degrees) except -1:
     cdef int64_t decimals = 0, scale = 1
     cdef int _, is_negative = degrees < 0
     for _ in range(17):
-        decimals, rest, scale = 10 * decimals + 10 * rest // one, 10 * rest % one, 10 * scale
+        decimals = 10 * decimals + 10 * rest // one
+        rest = 10 * rest % one
+        scale *= 10
     decimals += rest + decimals % 2 > one // 2  # never reaches `scale`, because the fraction has too few bits
     space[0] = c'-'
     cdef Slice text = _decimal_text(space + is_negative, fixed // one, decimals, scale)
@@ -194,7 +196,8 @@ cdef Outcome geodist(NativeCall call) except FAILED:
     cdef Point one, other
     if value is None or not unit:
         return DECLINED
-    first, second = _find_point(value, call.argv[2], &one), _find_point(value, call.argv[3], &other)
+    first = _find_point(value, call.argv[2], &one)
+    second = _find_point(value, call.argv[3], &other)
     if first == ABSENT or second == ABSENT:
         write_null(&call.reply, call.resp)
     elif first == second == PRESENT:
@@ -300,15 +303,18 @@ cdef bint _parse_search_options(NativeCall call, Layout* layout, Search* search)
         word = call.argv[position]
         position += 1
         if not layout.center_at and (is_keyword(word, b"frommember") or is_keyword(word, b"fromlonlat")):
-            layout.center_at, layout.is_member = position, is_keyword(word, b"frommember")
+            layout.center_at = position
+            layout.is_member = is_keyword(word, b"frommember")
             position += 2 - layout.is_member
         elif not layout.size_at and (is_keyword(word, b"byradius") or is_keyword(word, b"bybox")):
-            layout.size_at, search.is_box = position, is_keyword(word, b"bybox")
+            layout.size_at = position
+            search.is_box = is_keyword(word, b"bybox")
             position += 2 + search.is_box
         elif is_keyword(word, b"storedist") and layout.destination_at == 1:
             search.stores_distance = True
         elif layout.may_store and (is_keyword(word, b"store") or is_keyword(word, b"storedist")):
-            layout.destination_at, search.stores_distance = position, is_keyword(word, b"storedist")
+            layout.destination_at = position
+            search.stores_distance = is_keyword(word, b"storedist")
             position += 1
         elif is_keyword(word, b"any"):
             search.takes_any = True

@@ -90,7 +90,8 @@ cdef Outcome _expire(NativeCall call, int64_t unit_ms, int64_t base_ms) except F
     cdef bint is_nx = is_keyword(condition, b"nx"), is_xx = is_keyword(condition, b"xx")
     cdef bint is_gt = is_keyword(condition, b"gt"), is_lt = is_keyword(condition, b"lt")
     cdef int position, first = 5 + (is_nx or is_xx or is_gt or is_lt)
-    at_ms, found = <object>_parse_time(call, call.argv[2], unit_ms, base_ms), _find_hash_for_change(call)
+    at_ms = <object>_parse_time(call, call.argv[2], unit_ms, base_ms)
+    found = _find_hash_for_change(call)
     cdef TableData* fields = fields_in(call, found, &EMPTY)
     if fields is NULL or at_ms == INVALID or not _has_fields_at(call, first, 1):
         return DECLINED

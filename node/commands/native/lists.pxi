@@ -276,7 +276,8 @@ cdef bint _parse_position_query(NativeCall call, PositionQuery* search) noexcept
         if is_keyword(call.argv[position], b"rank") and number != 0 and number != INT64_MIN:
             search.rank = number
         elif is_keyword(call.argv[position], b"count") and number >= 0:
-            search.count, search.has_count = number, True
+            search.count = number
+            search.has_count = True
         elif is_keyword(call.argv[position], b"maxlen") and number >= 0:
             search.max_length = number
         else:

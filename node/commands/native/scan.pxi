@@ -202,7 +202,8 @@ cdef inline uint64_t _reverse_bits(uint64_t position) noexcept:
     cdef uint64_t result = 0
     cdef int _
     for _ in range(hash_index.CURSOR_BITS if position else 0):
-        result, position = result << 1 | position & 1, position >> 1
+        result = result << 1 | position & 1
+        position >>= 1
     return result
 
 

@@ -46,7 +46,8 @@ cdef Outcome sadd(NativeCall call) except FAILED:
 
 cdef Outcome smove(NativeCall call) except FAILED:
     """Adds before it removes, so that a failed allocation loses nothing."""
-    found, taken_from = call.find_for_change_at(2), call.find_for_change()
+    found = call.find_for_change_at(2)
+    taken_from = call.find_for_change()
     cdef TableData* source = _members_in(taken_from)
     cdef Slice member = call.argv[3]
     if source is NULL or _members_in(found) is NULL or (found is taken_from and found is not None):
@@ -170,7 +171,8 @@ cdef struct Intersection:
 cdef Outcome sinter(NativeCall call) except FAILED:
     cdef Buffer members = Buffer(NULL, 0, 0)
     cdef Intersection common
-    common.limit, common.members = 0, &members
+    common.limit = 0
+    common.members = &members
     try:
         if not _intersect(call, 1, call.argc - 1, &common):
             return DECLINED
@@ -185,7 +187,8 @@ cdef Outcome sinter(NativeCall call) except FAILED:
 cdef Outcome sintercard(NativeCall call) except FAILED:
     cdef Intersection common
     cdef int64_t count = 0
-    common.limit, common.members = 0, NULL
+    common.limit = 0
+    common.members = NULL
     if not (parse_integer(call.argv[1], &count) and 0 < count <= call.argc - 2):
         return DECLINED
     if call.argc > count + 2:
@@ -212,7 +215,9 @@ cdef bint _intersect(NativeCall call, int first, int count, Intersection* common
         if table.size(sets[index]) < table.size(sets[0]):
             sets[0], sets[index] = sets[index], sets[0]
     cdef int64_t cursor = 0, size = table.size(sets[0]), max_batch = LOOKUPS_PER_STEP // count
-    common.set_count, common.found, common.limit = count, 0, min(common.limit or size, size)
+    common.set_count = count
+    common.found = 0
+    common.limit = min(common.limit or size, size)
     cdef int64_t batch = 4 * common.limit
     while common.found < common.limit:  # the batches grow, because a limit may be reached early
         batch = min(batch, max_batch)

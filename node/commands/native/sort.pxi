@@ -49,7 +49,8 @@ cdef class Pattern:
     def __cinit__(self, bytes text not None):
         before, star, after = text.partition(b"*")
         key_suffix, _, self.field = after.partition(b"->")
-        self.before, self.after = before if star else None, key_suffix if self.field else after
+        self.before = before if star else None
+        self.after = key_suffix if self.field else after
         self.is_element = text == b"#"
 
 
@@ -74,13 +75,16 @@ cdef class Sort:
     cdef bint parse(self, bint may_store) except -1:
         cdef const Slice* argv = self.call.argv
         cdef int at = 2, left
-        self.gets, self.count = [], -1
+        self.gets = []
+        self.count = -1
         while at < self.call.argc:
             left = self.call.argc - at - 1
             if is_keyword(argv[at], b"asc") or is_keyword(argv[at], b"desc"):
-                self.is_descending, at = is_keyword(argv[at], b"desc"), at + 1
+                self.is_descending = is_keyword(argv[at], b"desc")
+                at += 1
             elif is_keyword(argv[at], b"alpha"):
-                self.is_alpha, at = True, at + 1
+                self.is_alpha = True
+                at += 1
             elif is_keyword(argv[at], b"limit") and left >= 2:
                 at += 3
                 if not parse_integer(argv[at - 2], &self.offset):
@@ -88,9 +92,11 @@ cdef class Sort:
                 if not parse_integer(argv[at - 1], &self.count):
                     return False
             elif is_keyword(argv[at], b"store") and left and may_store:
-                self.destination, at = at + 1, at + 2
+                self.destination = at + 1
+                at += 2
             elif is_keyword(argv[at], b"by") and left and self.by is None:
-                self.by, at = Pattern(to_bytes(argv[at + 1])), at + 2
+                self.by = Pattern(to_bytes(argv[at + 1]))
+                at += 2
             elif is_keyword(argv[at], b"get") and left:
                 self.gets.append(Pattern(to_bytes(argv[at + 1])))
                 at += 2

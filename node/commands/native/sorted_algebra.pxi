@@ -113,7 +113,8 @@ cdef bint _parse_combination(
     """Read `numkeys key… [WEIGHTS weight…] [AGGREGATE SUM|MIN|MAX]`, which ends before `end`."""
     if not parse_integer(call.argv[count_at], &request.count) or not 0 < request.count <= MAX_SOURCES:
         return False
-    request.algebra, request.first_key = algebra, count_at + 1
+    request.algebra = algebra
+    request.first_key = count_at + 1
     cdef int index, options_at = request.first_key + request.count
     cdef bint has_weights = options_at < end and is_keyword(call.argv[options_at], b"weights")
     cdef double weight = 1

@@ -33,14 +33,19 @@ cdef class _Claim:
     cdef bint begin(self, NativeCall call) except -1:
         cdef int64_t min_idle_ms
         stream = call.find_for_change()
-        self.call, self.group = call, group_in(stream, call.argv[2])
+        self.call = call
+        self.group = group_in(stream, call.argv[2])
         if self.group is None or self.group.is_read_by_delivery:
             return False
         if not parse_integer(call.argv[4], &min_idle_ms):
             return False
-        self.stream, self.consumer = stream, self.group.consumers.get(to_bytes(call.argv[3]))
+        self.stream = stream
+        self.consumer = self.group.consumers.get(to_bytes(call.argv[3]))
         self.idle_since_ms = call.now_ms - min_idle_ms if min_idle_ms > 0 else INT64_MAX
-        self.delivered_ms, self.deliveries, self.chosen, self.deleted = call.now_ms, -1, [], []
+        self.delivered_ms = call.now_ms
+        self.deliveries = -1
+        self.chosen = []
+        self.deleted = []
         return self.consumer is not None
 
     cdef int consider(self, entry_id, PendingEntry pending, bint is_forced) except -1:
@@ -72,7 +77,8 @@ cdef class _Claim:
     cdef int apply(self) except -1:
         cdef PendingEntry pending
         self.call.touch()
-        self.consumer.seen_ms, delivered_ms = self.call.now_ms, self.delivered_ms
+        self.consumer.seen_ms = self.call.now_ms
+        delivered_ms = self.delivered_ms
         for entry_id in self.chosen:
             if self.deleted and not seek(&self.cursor, self.stream, entry_id):
                 pending = self.group.pending[entry_id]

@@ -51,9 +51,12 @@ cdef inline bint seek(Cursor* cursor, StreamEntries stream, entry_id) except -1:
 cdef inline int _enter(Cursor* cursor, StreamNode node) except -1:
     cdef Py_buffer view
     PyObject_GetBuffer(node.offsets, &view, PyBUF_SIMPLE)
-    cursor.offsets, cursor.count = <const unsigned int*>view.buf, view.len // sizeof(unsigned int)
+    cursor.offsets = <const unsigned int*>view.buf
+    cursor.count = view.len // sizeof(unsigned int)
     PyBuffer_Release(&view)
-    cursor.packed, cursor.first, cursor.fields = node.packed, split_id(node.first_id), <void*>node.fields
+    cursor.packed = node.packed
+    cursor.first = split_id(node.first_id)
+    cursor.fields = <void*>node.fields
     return 0
 
 
@@ -140,7 +143,8 @@ cdef inline bint write_entry(Buffer* out, const Cursor* cursor, Py_ssize_t max_s
     cdef Slice text
     for index in range(strings):
         if has_own_fields or index % 2:
-            text, at = text_at(packed, at, space), following(packed, at)
+            text = text_at(packed, at, space)
+            at = following(packed, at)
         else:
             text = slice_of(<bytes?>(<tuple>cursor.fields)[index // 2])
         if out.size + text.size > max_size:

@@ -142,7 +142,8 @@ cdef Outcome xpending(NativeCall call) except FAILED:
         return DECLINED
     if start_at == 5 and not (parse_integer(call.argv[4], &idle_ms) and idle_ms >= 0):
         return DECLINED
-    start, end = parse_bound(call.argv[start_at], False), parse_bound(call.argv[start_at + 1], True)
+    start = parse_bound(call.argv[start_at], False)
+    end = parse_bound(call.argv[start_at + 1], True)
     cdef PendingLists group = group_in(call.find(), call.argv[2])
     if group is None or start is None or end is None:
         return DECLINED
@@ -228,7 +229,8 @@ cdef Outcome xgroup_setid(NativeCall call) except FAILED:
         return DECLINED
     if read > stream.entries_added:  # Python caps it
         return DECLINED
-    group.last_id, group.entries_read = last_id, None if read == -1 else <object>read
+    group.entries_read = None if read == -1 else <object>read
+    group.last_id = last_id
     write_ok(&call.reply)
     call.touch()
     call.changed_unwatched("xgroup-setid", 1)

@@ -137,7 +137,8 @@ cdef Outcome xread(NativeCall call) except FAILED:
     if not _parse_read(call, 1, &read) or read.no_ack:
         return DECLINED
     for position in range(read.first_key, read.first_key + read.keys):
-        stream, after = call.find_at(position), parse_id(call.argv[position + read.keys], False)
+        stream = call.find_at(position)
+        after = parse_id(call.argv[position + read.keys], False)
         if equals(call.argv[position + read.keys], literal(b"$")):
             after = greatest_id()
         if after is None or not (stream is None or isinstance(stream, StreamEntries)):
@@ -176,7 +177,8 @@ cdef Outcome xreadgroup(NativeCall call) except FAILED:
         if group is None or group.is_read_by_delivery or stream in deliveries:
             return DECLINED
         consumer = group.consumers.get(to_bytes(call.argv[3]))
-        is_new, ids = equals(call.argv[position + read.keys], literal(b">")), []
+        is_new = equals(call.argv[position + read.keys], literal(b">"))
+        ids = []
         if is_new:
             if not _write_after(call, &read, stream, group.last_id, ids):
                 return DECLINED

@@ -60,7 +60,9 @@ cdef Py_ssize_t _trim(NativeCall call, StreamEntries stream, const Cap* cap, thr
     """Returns the number of dropped entries. See `TrimOptions.trim`."""
     if not cap.threshold_at:
         return 0
-    max_length, min_id, limit = None if cap.is_by_id else threshold, threshold, 0
+    max_length = None if cap.is_by_id else threshold
+    min_id = threshold
+    limit = 0
     if cap.is_approximate:
         first = stream.nodes.first()
         if first is None or not stream._trims_whole(first, max_length, min_id):
@@ -73,7 +75,8 @@ cdef Py_ssize_t _trim(NativeCall call, StreamEntries stream, const Cap* cap, thr
 
 cdef Outcome xtrim(NativeCall call) except FAILED:
     cdef Cap cap
-    stream, threshold = call.find_for_change(), _parse_cap(call, 2, &cap)
+    stream = call.find_for_change()
+    threshold = _parse_cap(call, 2, &cap)
     if type(stream) is not Stream or threshold is None or not cap.threshold_at or cap.end != call.argc:
         return DECLINED
     cdef Py_ssize_t dropped = _trim(call, stream, &cap, threshold)
@@ -91,7 +94,8 @@ cdef Outcome xadd(NativeCall call) except FAILED:
     cdef int start = 2 if may_create else 3
     if _producer_words(call, start):
         return _add_once(call, start, start + _producer_words(call, start))
-    found, threshold = call.find_for_change(), _parse_cap(call, start, &cap)
+    found = call.find_for_change()
+    threshold = _parse_cap(call, start, &cap)
     if threshold is not None and cap.threshold_at and _producer_words(call, cap.end):
         return _add_once(call, cap.end, start)
     cdef int count = call.argc - cap.end - 1
@@ -130,7 +134,9 @@ cdef int _append(
     if filler is not None and filler.limits is limits and filler.has_room(pairs, count):
         entries_added = stream.entries_added + 1
         call.count_growth(filler.write(entry_id, pairs, count) + OFFSET_BYTES)
-        stream.length, stream.entries_added, stream.last_id = stream.length + 1, entries_added, filler.last_id
+        stream.length += 1
+        stream.entries_added = entries_added
+        stream.last_id = filler.last_id
     else:
         texts = [to_bytes(pairs[index]) for index in range(count)]
         stream.append(join_id(entry_id), tuple(texts), limits)
@@ -145,7 +151,8 @@ cdef bint _choose_id(Slice text, EntryId last, int64_t now_ms, EntryId* chosen) 
     if dash is not NULL:
         if not parse_integer(Slice(text.data, dash - text.data), &number):
             return False
-        chosen.milliseconds, text = number, Slice(dash + 1, text.data + text.size - dash - 1)
+        chosen.milliseconds = number
+        text = Slice(dash + 1, text.data + text.size - dash - 1)
     if equals(text, literal(b"*")):
         chosen.sequence = last.sequence + 1 if chosen.milliseconds == last.milliseconds else 0
     elif dash is not NULL and parse_integer(text, &number) and number >= 0:
@@ -209,7 +216,8 @@ cdef object _producers_in(found):
 cdef Outcome _add_once(NativeCall call, int option_at, int cap_at) except FAILED:
     cdef Cap cap
     cdef EntryId entry_id
-    found, threshold = call.find_for_change(), _parse_cap(call, cap_at, &cap)
+    found = call.find_for_change()
+    threshold = _parse_cap(call, cap_at, &cap)
     cdef int words = _producer_words(call, option_at), id_at = max(cap.end, option_at + words)
     cdef int index, count = call.argc - id_at - 1
     producers = _producers_in(found)
@@ -263,8 +271,11 @@ cdef Outcome _repeat(NativeCall call, StreamEntries stream, name, message, entry
 
 cdef Outcome xidmprecord(NativeCall call) except FAILED:
     """For a new message."""
-    stream, entry_id = call.find_for_change(), parse_id(call.argv[4], False)
-    producers, name, message = _producers_in(stream), to_bytes(call.argv[2]), to_bytes(call.argv[3])
+    stream = call.find_for_change()
+    entry_id = parse_id(call.argv[4], False)
+    producers = _producers_in(stream)
+    name = to_bytes(call.argv[2])
+    message = to_bytes(call.argv[3])
     if producers is None or entry_id is None or not (name and message):
         return DECLINED
     if not (<StreamEntries>stream).has(entry_id) or producers.find(name, message, 0) is not None:

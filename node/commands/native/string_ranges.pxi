@@ -131,10 +131,13 @@ cdef Slice _common_subsequence(Slice first, Slice second, char* end) noexcept:
             total = flat + matching + carry
             carry = total < flat or (carry and total == flat)
             rows[(i + 1) * words + j] = total | (flat ^ matching)
-    i, j = first.size, second.size
+    i = first.size
+    j = second.size
     while i and j:
         if first.data[i - 1] == second.data[j - 1]:
-            i, j, size = i - 1, j - 1, size + 1
+            i -= 1
+            j -= 1
+            size += 1
             end[-size] = first.data[i]
         elif rows[i * words + (j - 1) // 64] >> (j - 1) % 64 & 1:
             j -= 1

@@ -122,18 +122,22 @@ cdef inline bint _parse_options(NativeCall call, SetOptions* options) noexcept:
         position += 1
         condition = _parse_condition(option)
         if condition != ALWAYS:
-            options.condition, conditions = condition, conditions + 1
+            options.condition = condition
+            conditions += 1
             if condition == IF_EQUAL or condition == IF_DIFFERENT:
-                options.compared, position = call.argv + position, position + 1
+                options.compared = call.argv + position
+                position += 1
         elif is_keyword(option, b"get"):
             options.gets = True
         elif is_keyword(option, b"keepttl"):
-            options.keeps_expiry, expirations = True, expirations + 1
+            options.keeps_expiry = True
+            expirations += 1
         elif position < call.argc:
             options.expiry_ms = parse_expiration(call, option, call.argv[position])
             if options.expiry_ms == NO_EXPIRY:
                 return False
-            position, expirations = position + 1, expirations + 1
+            position += 1
+            expirations += 1
         else:
             return False
     return position == call.argc and conditions <= 1 and expirations <= 1
