@@ -114,7 +114,8 @@ cdef int _locate(Cursor* cursor) except -1:
     _require(0 <= rank < child.size)
     while child.node.height:
         child = _child_with(child.node, child.size, &rank)[0]
-    cursor.leaf, cursor.position = child.node, rank
+    cursor.leaf = child.node
+    cursor.position = rank
     return 0
 
 
@@ -219,7 +220,9 @@ cdef object iterate(const Tree* tree, Ranks ranks, Part part):
     cdef TreeIterator iterator = TreeIterator.__new__(TreeIterator)
     iterator.tree = copy(tree)
     iterator.cursor = cursor_at(&iterator.tree, ranks.first)
-    iterator.remaining, iterator.step, iterator.part = ranks.count, ranks.step, part
+    iterator.remaining = ranks.count
+    iterator.step = ranks.step
+    iterator.part = part
     return iterator
 
 

@@ -48,7 +48,8 @@ cdef inline bytes text_of(const Item* item):
 
 cdef inline object set_text(Item* item, Slice text, bytes source, Py_ssize_t max_inline_bytes):
     """Give an item its text. `source` is the same text or None. Keep the result while the item is in use."""
-    item.text, item.shared = text, NULL
+    item.text = text
+    item.shared = NULL
     if text.size <= max_inline_bytes:
         return None
     if source is None:
@@ -84,7 +85,8 @@ cdef inline Packed pack(const Item* item, uint8_t* space) noexcept:
 cdef inline void unpack(Packed packed, Item* item) noexcept:
     item.key = key_in(packed)
     item.value = _unpack_number(_after_key(packed)) if packed.flags & HAS_VALUE else 0
-    item.text, item.shared = _rest(packed), shared_in(packed)
+    item.text = _rest(packed)
+    item.shared = shared_in(packed)
     if item.shared is not NULL:
         item.text = slice_of(<bytes>item.shared)
     elif packed.flags & IS_INTEGER:

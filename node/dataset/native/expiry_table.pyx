@@ -96,7 +96,8 @@ cdef int copy(const ExpiryTable* table, ExpiryTable* target) except -1:
         if not _resize(target, table.block_bytes):
             raise MemoryError
         memcpy(target.storage, table.storage, table.block_bytes)
-        target.block_bytes, target.records = table.block_bytes, table.records
+        target.block_bytes = table.block_bytes
+        target.records = table.records
 
 
 cdef void release(ExpiryTable* table) noexcept:
@@ -286,9 +287,13 @@ cdef int _put_items(Trees* trees, Slice name, int64_t at_ms) except -1:
     cdef int64_t old_ms = _look_up(trees, name, &found)
     if old_ms == at_ms:
         return 0
-    item.key, item.value = _score_of(at_ms), 0
+    item.key = _score_of(at_ms)
+    item.value = 0
     _owner = set_text(&item, name, None, MAX_NAME_BYTES)
-    hint.key, hint.value, hint.text, hint.shared = found.name_hash, item.key, Slice(b"", 0), NULL
+    hint.key = found.name_hash
+    hint.value = item.key
+    hint.text = Slice(b"", 0)
+    hint.shared = NULL
     cdef Py_ssize_t rank = btree.bisect(&trees.by_time, &item.key, &name, False).rank
     if old_ms != NO_TIME:
         btree.unshare(&trees.by_time, found.time_rank)
@@ -319,7 +324,8 @@ cdef bint _remove_items(Trees* trees, Slice name) except -1:
 
 cdef FieldExpiries view(owner, ExpiryTable* table):
     cdef FieldExpiries expiries = FieldExpiries.__new__(FieldExpiries)
-    expiries.owner, expiries.table = owner, table
+    expiries.owner = owner
+    expiries.table = table
     return expiries
 
 

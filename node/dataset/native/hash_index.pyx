@@ -144,7 +144,8 @@ cdef int share(HashIndex* index, HashIndex* copy, EntryAction retain) except -1:
         if position % _span(index, segments[position]) == 0:
             segments[position].sharers += 1
     directory[0] = Directory(segments, index.directory.depth, index.directory.deepest)
-    copy.size, copy.directory = index.size, directory
+    copy.size = index.size
+    copy.directory = directory
     return 0
 
 
@@ -195,7 +196,8 @@ cdef list pieces(HashIndex* index, EntryAction drop):
         position += _span(index, segment)
         if segment.sharers < UINT16_MAX:
             piece = SharedSegment.__new__(SharedSegment)
-            piece.segment, piece.drop = segment, drop
+            piece.segment = segment
+            piece.drop = drop
             segment.sharers += 1
             found.append(piece)
     return found
@@ -352,7 +354,8 @@ cdef int _split(HashIndex* index, KeyOf key_of, uint64_t key_hash) except -1:
         PyMem_Free(upper)
         raise MemoryError
     PyMem_Free(segment.cells)
-    segment[0], upper[0] = halves[0], halves[1]
+    segment[0] = halves[0]
+    upper[0] = halves[1]
     _register(index, upper, _prefix(key_hash, upper.depth) | 1)
     if upper.depth == index.directory.depth:
         index.directory.deepest += 2
@@ -491,7 +494,8 @@ cdef void* random_entry(HashIndex* index, uint64_t* random_state) noexcept:
     cdef Segment* segment
     while index.size:
         bits = next_random(random_state)
-        position, cell = bits & (_positions(index) - 1), (bits >> 32) * cells >> 32
+        position = bits & (_positions(index) - 1)
+        cell = (bits >> 32) * cells >> 32
         segment = _segment_at(index, position)
         if not position & (_span(index, segment) - 1) and cell < segment.capacity and segment.cells[cell]:
             return entry_in(segment.cells + cell)

@@ -47,8 +47,10 @@ cdef int add(TableData* table, int64_t number) except -1:
         for position in reversed(range(size)):
             _store(block, position, width, _load(block, position, old_width))
     _store(block, size, width, number)
-    table.storage.block, table.form = block, INTEGERS
-    table.packed_size, table.payload_bytes = size + 1, (size + 1) * width
+    table.storage.block = block
+    table.form = INTEGERS
+    table.packed_size = size + 1
+    table.payload_bytes = (size + 1) * width
     return True
 
 
@@ -81,7 +83,8 @@ cdef int copy(TableData* table, TableData* target) except -1:
 
 cdef void release(TableData* table) noexcept:
     PyMem_Free(table.storage.block)
-    table.storage.block, table.form = NULL, PACKED
+    table.storage.block = NULL
+    table.form = PACKED
     table.payload_bytes = table.packed_size = 0
 
 

@@ -31,7 +31,8 @@ cdef uint64_t END_OF_SLOT = 1ULL << hash_index.CURSOR_BITS
 cdef class KeyCursor:
     def __cinit__(self, keyspace):
         self.keyspace = keyspace
-        self.strings, self.early = StringBatch(), []
+        self.strings = StringBatch()
+        self.early = []
         self.begin_step()
 
     def __dealloc__(self):
@@ -54,7 +55,8 @@ cdef class KeyCursor:
         return self.current == self.visit_count
 
     cdef int begin_step(self) except -1:
-        self.steady_ms, self.lfu_settings = self.keyspace.steady_ms, self.keyspace.lfu_settings
+        self.steady_ms = self.keyspace.steady_ms
+        self.lfu_settings = self.keyspace.lfu_settings
         self.saves_access_info = self.keyspace.saves_access_info
         self.max_skipped = self.skipped + MAX_SKIPPED
 
@@ -96,7 +98,8 @@ cdef class KeyCursor:
         return None
 
     def take_strings(self):
-        strings, self.strings = self.strings, StringBatch()
+        strings = self.strings
+        self.strings = StringBatch()
         return strings
 
     def close(self):

@@ -31,7 +31,8 @@ cdef Py_ssize_t move_entries(KeyTable* table, Position* position, Py_ssize_t cou
     cdef Visited each
     try:
         _collect(table, position, count, &batch)
-        visited, count = <Visited*>batch.data, batch.size // sizeof(Visited)
+        visited = <Visited*>batch.data
+        count = batch.size // sizeof(Visited)
         while moved < count:
             _replace_by_copy(table, visited[moved].slot, visited[moved].entry)
             moved += 1

@@ -41,7 +41,8 @@ cdef dict coldest_keys(KeyTable* table, keyspace, rng, Py_ssize_t size, Py_ssize
     """Return the `count` coldest keys of a sample of this size, with their coldness."""
     cdef int64_t steady_ms = keyspace.steady_ms
     cdef Py_ssize_t index
-    count, lfu_settings = min(count, size), keyspace.lfu_settings
+    count = min(count, size)
+    lfu_settings = keyspace.lfu_settings
     if count <= 0 or not _population(table, only_expiring):
         return {}
     cdef Draw* draws = _draw(table, rng.getrandbits(64), size, only_expiring)
@@ -94,12 +95,14 @@ cdef void _choose_slots(
         rank = (index * population + next_random(random_state) % <uint64_t>population) // count
         while rank >= before_group + sizes[group]:
             before_slot = before_group = before_group + sizes[group]
-            group, place = group + 1, 0
+            group += 1
+            place = 0
         while rank >= before_slot + _size(table.groups[group], place, only_expiring):
             before_slot += _size(table.groups[group], place, only_expiring)
             place += 1
         slot = table.groups[group].slots[place]
-        draws[index].slot, draws[index].random_state = slot, next_random(random_state)
+        draws[index].slot = slot
+        draws[index].random_state = next_random(random_state)
         prefetch_memory(<void*>&slot.expiries if only_expiring else <void*>&slot.entries.only)
 
 
@@ -112,7 +115,9 @@ cdef void _move_coldest_to_front(Draw* draws, Py_ssize_t size, Py_ssize_t count)
     cdef Py_ssize_t low = 0, high = size - 1, left, right
     cdef int64_t pivot
     while low < high:
-        left, right, pivot = low, high, draws[count - 1].coldness
+        left = low
+        right = high
+        pivot = draws[count - 1].coldness
         while left <= right:
             while draws[left].coldness > pivot:
                 left += 1

@@ -159,7 +159,8 @@ cdef class KeyStore:
     def set_last_access(self, key, int64_t steady_ms, uint8_t frequency, /):
         cdef Entry* entry = _place(self, key).entry
         if entry is not NULL:
-            entry.last_access_ms, entry.frequency = steady_ms, frequency
+            entry.last_access_ms = steady_ms
+            entry.frequency = frequency
 
     # --- memory --------------------------------------------------------------------------------------
 
@@ -267,7 +268,8 @@ cdef class KeyStore:
             for index in range(taken):  # evenly spaced, because a heap starts with its earliest timers
                 at_ms = timer_at(&slot.expiries, index * slot.expiries.size // taken).at_ms
                 ttl_ms = at_ms - now_ms if at_ms > now_ms else 0
-                high, low = high + (ttl_ms >> 32), low + <uint32_t>ttl_ms
+                high += ttl_ms >> 32
+                low += <uint32_t>ttl_ms
             sampled += taken
             slot = _next_near_expiries(&self.table, slot.number + 1)
         return ((<object>high << 32) + low) // max(sampled, 1)
@@ -416,7 +418,8 @@ cdef int _read_records(
     cdef Slice[MAX_PREFETCHED] keys
     cdef int count = 0
     while count < MAX_PREFETCHED and strings.read(offset, &records[count]):
-        keys[count], slots[count] = records[count].key, slot_of(records[count].key)
+        keys[count] = records[count].key
+        slots[count] = slot_of(records[count].key)
         count += 1
     # Our own snapshots come slot by slot, so a small slot is still in the cache.
     cdef Slot* slot = slot_at(&store.table, slots[0])

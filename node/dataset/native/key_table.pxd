@@ -78,7 +78,9 @@ cdef inline void count_entry(KeyTable* table, Slot* slot, const Entry* entry, Py
 
 cdef inline Entry* locate(const KeyTable* table, Slice key, int slot_number, Place* place) noexcept:
     """Fill in a key's place, and return its entry or NULL."""
-    place.key, place.slot_number, place.slot = key, slot_number, slot_at(table, slot_number)
+    place.key = key
+    place.slot_number = slot_number
+    place.slot = slot_at(table, slot_number)
     place.key_hash = hash_of(key)
     place.cell = NULL if place.slot is NULL else find_cell(&place.slot.entries, key_of, place.key_hash, key)
     place.entry = NULL if place.cell is NULL else <Entry*>entry_in(place.cell)

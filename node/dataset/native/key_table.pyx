@@ -147,7 +147,8 @@ cdef Entry* _write(
         timer_of(entry).at_ms = expiry_ms
         timer_heap.update(&place.slot.expiries, timer_of(entry), _key_precedes)
         _reschedule(table, place.slot)
-    entry.payload_size, entry.has_object = payload.size, has_object
+    entry.payload_size = payload.size
+    entry.has_object = has_object
     memmove(<char*>payload_of(entry).data, payload.data, payload.size)
     count_entry(table, slot_at(table, place.slot_number), entry, counted_bytes(entry) - old_bytes)
     if place.entry is not NULL and entry != place.entry:
@@ -178,12 +179,15 @@ cdef Entry* _new_entry(KeyTable* table, const Place* place, size_t size, int64_t
         raise
     if place.entry is NULL:
         memset(entry, 0, sizeof(Entry))
-        entry.key_size, entry.frequency, entry.version = place.key.size, NEW_FREQUENCY, slot.version
+        entry.key_size = place.key.size
+        entry.frequency = NEW_FREQUENCY
+        entry.version = slot.version
         _count_keys(table, slot, 1)
     else:
         entry[0] = place.entry[0]
         hash_index.replace(place.cell, entry)
-    entry.has_expiry, entry.is_in_c_heap = expiry_ms != NO_EXPIRY, table.uses_c_heap
+    entry.has_expiry = expiry_ms != NO_EXPIRY
+    entry.is_in_c_heap = table.uses_c_heap
     memcpy(<char*>key_of(entry).data, place.key.data, place.key.size)
     _start_timer(table, slot, entry, expiry_ms)
     if place.entry is not NULL:
@@ -244,7 +248,8 @@ cdef void _reschedule(KeyTable* table, Slot* slot) noexcept:
             slot.is_scheduled = False
     elif not slot.is_scheduled:
         if table.schedule.size < table.schedule.capacity:  # always, unless `pause_expiry` ran out of memory
-            slot.earliest.at_ms, slot.is_scheduled = slot.expiries.first_page.at_ms, True
+            slot.earliest.at_ms = slot.expiries.first_page.at_ms
+            slot.is_scheduled = True
             timer_heap.push(&table.schedule, &slot.earliest, _slot_precedes)
     elif slot.earliest.at_ms != slot.expiries.first_page.at_ms:
         slot.earliest.at_ms = slot.expiries.first_page.at_ms
@@ -274,7 +279,8 @@ cdef Slot* next_slot(const KeyTable* table, int number) noexcept:
             if group.slots[at] is not NULL:
                 return group.slots[at]
             at += 1
-        index, at = index + 1, 0
+        index += 1
+        at = 0
     return NULL
 
 
@@ -297,7 +303,8 @@ cdef Slot* _open_slot(KeyTable* table, int number) except NULL:
     if slot is NULL or table.groups[group] is NULL:
         PyMem_Free(slot)
         raise MemoryError
-    slot.number, slot.has_owner = number, True
+    slot.number = number
+    slot.has_owner = True
     table.groups[group].slots[number % GROUP_SLOTS] = slot
     count_bytes(table, slot, SLOT_BYTES)
     return slot

@@ -245,7 +245,8 @@ cdef bint fill(TableData* table, const Slice* strings, Py_ssize_t size) except -
     for position in range(size):
         index = position * step
         key = _prepare(borrow(strings[index]))
-        tags[position], encoded[index] = key.tag, key.encoded
+        tags[position] = key.tag
+        encoded[index] = key.encoded
         match = tags
         while (match := <uint8_t*>memchr(match, key.tag, &tags[position] - match)) is not NULL:
             if equals(strings[(match - &tags[0]) * step], key.text):
@@ -257,7 +258,8 @@ cdef bint fill(TableData* table, const Slice* strings, Py_ssize_t size) except -
         payload_bytes += payload_size(encoded[index].header)
     if not _resize(table, payload_bytes + size * (step + 1)):
         raise MemoryError
-    table.payload_bytes, table.packed_size = payload_bytes, size
+    table.payload_bytes = payload_bytes
+    table.packed_size = size
     cdef char* payload = table.storage.block
     for index in range(size * step):
         _headers(table, 0)[index] = encoded[index].header

@@ -45,7 +45,8 @@ cdef int _reserve(Rows rows, Py_ssize_t capacity) except -1:
     cdef Row* moved = <Row*>PyMem_Realloc(rows.rows, capacity * sizeof(Row))
     if moved is NULL:
         raise MemoryError
-    rows.rows, rows._capacity = moved, capacity
+    rows.rows = moved
+    rows._capacity = capacity
     return 0
 
 
@@ -63,7 +64,8 @@ cdef int _sort(Row* rows, Py_ssize_t size, Row* spare) except -1:
     while left < half and right < size:
         takes_right = _is_less(rows + right, spare + left)
         rows[left + right - half] = (rows + right if takes_right else spare + left)[0]
-        left, right = left + (not takes_right), right + takes_right
+        left += not takes_right
+        right += takes_right
         if (left + right) % 1024 == 1023:  # saves most calls
             pace(left + right)
     memcpy(rows + left + right - half, spare + left, (half - left) * sizeof(Row))

@@ -141,7 +141,8 @@ cdef class SortedSet:
     def ranks_of_members(self, members):
         if members.nothing:
             return range(0)
-        low, high = members.low, members.high
+        low = members.low
+        high = members.high
         first = 0 if low is None else _rank_of_bytes(self, low.member, low.open)
         stop = len(self) if high is None else _rank_of_bytes(self, high.member, not high.open)
         return _as_range(Ranks(first, stop - first, 1))
@@ -216,7 +217,8 @@ cdef SortedSet of_rows(Rows rows):
     cdef Row row
     for row in rows.rows[:rows.size]:
         _require_number(row.score)
-        item.key, item.value = row.score, 0
+        item.key = row.score
+        item.value = 0
         set_text(&item, slice_of(<bytes>row.member), <bytes>row.member, MAX_COPIED_MEMBER_BYTES)
         builder.append(&item)
     order_of(result)[0] = builder.finish()
@@ -233,7 +235,8 @@ cdef bint fill(SortedSet value, const Slice* members, const double* scores, Py_s
         at = rank if step > 0 else count - 1 - rank
         if isnan(scores[at]) or (rank and not _precedes(members, scores, at - step, at)):
             return False
-        item.key, item.value = scores[at], 0
+        item.key = scores[at]
+        item.value = 0
         _owner = set_text(&item, members[at], None, MAX_COPIED_MEMBER_BYTES)
         builder.append(&item)
     order_of(value)[0] = builder.finish()
@@ -253,12 +256,14 @@ cdef int look_up(SortedSet value, Slice member, Lookup* found) except -1:
         found.position = cursor.rank
         if cursor.rank < _index_of(value).size:
             btree.read(&cursor, 0, &item)
-            found.exists, found.score = equals(item.text, member), item.value
+            found.exists = equals(item.text, member)
+            found.score = item.value
     else:
         found.position = btree.find(order_of(value), member, Ranks(0, order_of(value).size, 1))
         if found.position >= 0:
             btree.read_at(order_of(value), found.position, &item)
-            found.exists, found.score = True, item.key
+            found.exists = True
+            found.score = item.key
     return 0
 
 
@@ -276,9 +281,11 @@ cdef int store(SortedSet value, const Lookup* found, double score) except -1:
         old_rank = rank_of(value, found)
         btree.unshare(order_of(value), old_rank)
     _owner = set_text(&item, found.member, None, MAX_COPIED_MEMBER_BYTES)
-    item.key, item.value = score, 0
+    item.key = score
+    item.value = 0
     btree.insert(order_of(value), rank, &item)
-    item.key, item.value = found.member_hash, score
+    item.key = found.member_hash
+    item.value = score
     try:
         if _index_of(value).size and found.exists:
             btree.replace(_index_of(value), found.position, &item)
@@ -326,7 +333,8 @@ cdef Ranks _checked(SortedSet value, ranks) except *:
     """Convert a `range`."""
     cdef Ranks result = Ranks(0, len(ranks), 1)
     if result.count:
-        result.first, result.step = ranks.start, ranks.step
+        result.first = ranks.start
+        result.step = ranks.step
         if result.step not in (1, -1):
             raise ValueError("ranks must be contiguous")
         if not (0 <= result.first < order_of(value).size and result.count <= order_of(value).size):
@@ -431,7 +439,8 @@ cdef bint _fill_from_objects(SortedSet value, tuple members, scores) except -1:
         for at in range(count):
             if type(members[at]) is not bytes:
                 return False
-            texts[at], numbers[at] = slice_of(<bytes>members[at]), scores[at]
+            texts[at] = slice_of(<bytes>members[at])
+            numbers[at] = scores[at]
             btree.pace(at)
         return fill(value, texts, numbers, count)
     finally:
@@ -503,7 +512,8 @@ cdef bint _build_index(SortedSet value) except -1:
 
 cdef inline void _read_for_index(Hashed member, Item* item) noexcept:
     unpack(packed_at(member.leaf, member.position), item)
-    item.key, item.value = member.member_hash, item.key
+    item.value = item.key  # the score
+    item.key = member.member_hash
 
 
 cdef int _sort_by_hash(Hashed* members, Hashed* spare, Py_ssize_t count) except -1:

@@ -24,7 +24,8 @@ cdef int FRAME_BYTES = listpack.HEADER_BYTES + len(listpack.END)
 @cython.final
 cdef class NodeFiller:
     def __cinit__(self, StreamNode node not None, limits):
-        self.node, self.limits = node, limits
+        self.node = node
+        self.limits = limits
         self.fields = _all_as_bytes(node.fields)
         self.allowed_entries = limits.max_entries or PY_SSIZE_T_MAX
         self.allowed_bytes = limits.allowed_bytes

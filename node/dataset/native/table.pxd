@@ -128,7 +128,8 @@ cdef inline int _build_index(TableData* table, Py_ssize_t expected_size) except 
         indexed_table.destroy(indexed)
         raise
     clear(table)
-    table.storage.indexed, table.form = indexed, INDEXED
+    table.storage.indexed = indexed
+    table.form = INDEXED
     return 0
 
 
@@ -164,7 +165,8 @@ cdef inline list pieces(TableData* table):
 cdef inline void clear(TableData* table) noexcept:
     if table.form == INDEXED:
         indexed_table.destroy(table.storage.indexed)
-        table.storage.block, table.form = NULL, PACKED
+        table.storage.block = NULL
+        table.form = PACKED
     elif table.form == INTEGERS:
         integer_table.release(table)
     else:

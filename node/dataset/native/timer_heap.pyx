@@ -122,7 +122,8 @@ cdef bint _resize_first_page(TimerHeap* heap) noexcept:
     cdef HeapItem* page = <HeapItem*>PyMem_Realloc(heap.first_page, capacity * sizeof(HeapItem))
     if page is NULL:
         return False
-    heap.first_page, heap.capacity = page, capacity
+    heap.first_page = page
+    heap.capacity = capacity
     return True
 
 
