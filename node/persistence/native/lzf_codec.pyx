@@ -134,10 +134,12 @@ cdef inline Py_ssize_t _write_literals(
 cdef inline int _write_copy(char* space, Py_ssize_t distance, Py_ssize_t length) noexcept nogil:
     distance -= 1
     if length < MIN_LONG_COPY_BYTES:
-        space[0], space[1] = <char>((length - 2) << 5 | distance >> 8), <char>distance
+        space[0] = <char>((length - 2) << 5 | distance >> 8)
+        space[1] = <char>distance
         return 2
     space[0] = <char>(LONG_COPY | distance >> 8)
-    space[1], space[2] = <char>(length - MIN_LONG_COPY_BYTES), <char>distance
+    space[1] = <char>(length - MIN_LONG_COPY_BYTES)
+    space[2] = <char>distance
     return 3
 
 
@@ -180,7 +182,8 @@ cdef Py_ssize_t _expand(Slice* packed, char* space, Py_ssize_t size, Py_ssize_t 
     while left:
         control = <uint8_t>data[0]
         if control < MAX_LITERAL_BYTES:
-            length, used = control + 1, control + 2
+            length = control + 1
+            used = control + 2
             if used > left:
                 break
             if length > capacity - size:

@@ -74,7 +74,8 @@ cdef class _Output:
 cdef _Output _output_for(dialect):
     cdef _Output out = _Output.__new__(_Output)
     out.compresses = dialect[0] is _encode_compressed
-    out.for_valkey, out.pads_listpacks = dialect[1], dialect[2]
+    out.for_valkey = dialect[1]
+    out.pads_listpacks = dialect[2]
     return out
 
 
@@ -390,7 +391,8 @@ def encode_expiring(dialect, ExpiringHash value not None, /):
             yield to_bytes(contents(&out.buffer))
         else:
             _write_expiry(out, at_ms)
-            expiry, texts = to_bytes(contents(&out.buffer)), (dialect.string(field), dialect.string(content))
+            expiry = to_bytes(contents(&out.buffer))
+            texts = (dialect.string(field), dialect.string(content))
             yield b"".join((*texts, expiry) if out.for_valkey else (expiry, *texts))
 
 

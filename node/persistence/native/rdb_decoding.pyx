@@ -80,13 +80,15 @@ def decode_batch(bytes data not None, Py_ssize_t position):
     values = []
     while position < stop:
         kind = _read_attributes(&source, &record)
-        record.key, value = _read_short_string(&source, key_space), None
+        record.key = _read_short_string(&source, key_space)
+        value = None
         if source.has_failed:
             break
         before = source
         record.value = _read_short_string(&source, value_space) if kind == STRING else Slice(b"", 0)
         if kind != STRING or source.has_failed:
-            source, record.value.size = before, 0
+            source = before
+            record.value.size = 0
             value = _read_value(&source, kind, elements)
             if source.has_failed or value is None:
                 break
@@ -98,7 +100,9 @@ def decode_batch(bytes data not None, Py_ssize_t position):
 
 cdef int _read_attributes(Source* source, StringRecord* record) noexcept:
     """Read what precedes a key. Returns the type of its value."""
-    record.expiry_ms, record.idle_seconds, record.frequency = NO_EXPIRY, UNKNOWN, UNKNOWN
+    record.expiry_ms = NO_EXPIRY
+    record.idle_seconds = UNKNOWN
+    record.frequency = UNKNOWN
     if _accept(source, EXPIRY_MS):
         record.expiry_ms = _read_little_endian(source, 8)
         source.has_failed |= record.expiry_ms == NO_EXPIRY
@@ -187,7 +191,8 @@ cdef class Elements:
             end = listpack_loops._checked_end(data, blob.size)
             for index in range(count):
                 following = listpack_loops._checked_following(data, at, end)
-                texts[index], at = text_at(data, at, space + index * MAX_INTEGER_BYTES), following
+                texts[index] = text_at(data, at, space + index * MAX_INTEGER_BYTES)
+                at = following
         except ValueError:
             return False
         return at == end
@@ -216,7 +221,8 @@ cdef class Elements:
             number = <int64_t>(_read_little_endian(&inner, width) << 64 - 8 * width) >> 64 - 8 * width
             if index and number <= previous:
                 return False
-            texts[index], previous = format_integer(space + index * MAX_INTEGER_BYTES, number), number
+            texts[index] = format_integer(space + index * MAX_INTEGER_BYTES, number)
+            previous = number
         return True
 
     cdef bint separate_scores(self) except -1:
@@ -324,13 +330,15 @@ def read_elements(source, list items not None, limit, bint has_scores):
     cdef Source rest = _source_at(data, position)
     cdef Py_ssize_t stop = position + MAX_RUN_BYTES
     while count < wanted and position < stop:
-        text, score = _read_string(&rest), to_bytes(_take(&rest, SCORE_BYTES)) if has_scores else None
+        text = _read_string(&rest)
+        score = to_bytes(_take(&rest, SCORE_BYTES)) if has_scores else None
         if rest.has_failed:
             break
         items.append(text)
         if has_scores:
             items.append(score)
-        position, count = len(data) - rest.rest.size, count + 1
+        position = len(data) - rest.rest.size
+        count += 1
     source.position = position
     return count
 
@@ -346,7 +354,8 @@ def read_array_elements(source, put, limit):
         text = _read_string(&rest) if _accept(&rest, STRING) else None
         if text is None or rest.has_failed or not put(index, text):
             break
-        position, left = len(data) - rest.rest.size, left - 1
+        position = len(data) - rest.rest.size
+        left -= 1
     source.position = position
 
 
@@ -428,7 +437,8 @@ cdef inline uint8_t _read_byte(Source* source) noexcept:
 
 cdef inline Slice _take(Source* source, int64_t size) noexcept:
     if size > source.rest.size or size > MAX_STRING_BYTES:
-        source.has_failed, size = True, 0
+        source.has_failed = True
+        size = 0
     source.rest.data += size
     source.rest.size -= size
     return Slice(source.rest.data - size, size)
