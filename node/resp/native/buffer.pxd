@@ -92,7 +92,8 @@ cdef inline int _grow(Buffer* buffer, Py_ssize_t capacity) except -1:
     cdef char* data = <char*>PyMem_Realloc(buffer.data, capacity)
     if data is NULL:
         raise MemoryError
-    buffer.data, buffer.capacity = data, capacity
+    buffer.data = data
+    buffer.capacity = capacity
     return 0
 
 

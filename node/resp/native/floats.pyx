@@ -61,10 +61,12 @@ cdef int _lay_out(char* text, Decimal decimal) noexcept:
         if whole <= 0:
             memmove(text + 1 - whole, text, size)
             memset(text, c'0', 1 - whole)
-            size, whole = size + 1 - whole, 1
+            size += 1 - whole
+            whole = 1
         return _insert_point(text, size, whole)
     size = _insert_point(text, size, 1) if size > 1 else 1
-    text[size], text[size + 1] = c'e', c'+'
+    text[size] = c'e'
+    text[size + 1] = c'+'
     size += 1 + (exponent >= 0)
     return size + format_integer(text + size, exponent).size
 
@@ -113,9 +115,15 @@ cdef Wide _power_of_ten(int power) except *:
     """Its first 128 bits, rounded up."""
     cdef Wide* known = &POWERS[MAX_POWER + power]
     if not known.high:
-        one, exact = <object>1, int("1" + "0" * abs(power))
+        one = <object>1
+        exact = int("1" + "0" * abs(power))
         size = exact.bit_length()
-        dividend, divisor = (exact << 128, one << size) if power >= 0 else (one << 127 + size, exact)
+        if power >= 0:
+            dividend = exact << 128
+            divisor = one << size
+        else:
+            dividend = one << 127 + size
+            divisor = exact
         known.high, known.low = divmod(-(-dividend // divisor), one << 64)
     return known[0]
 
