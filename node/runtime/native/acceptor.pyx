@@ -49,8 +49,10 @@ cdef extern from * nogil:
 @cython.final
 cdef class Acceptor:
     def __cinit__(self, reactor):
-        self._admit, self._listeners = reactor.admit, reactor.client_listeners
-        self._config, self._sessions = reactor.server.config, reactor.server.sessions
+        self._admit = reactor.admit
+        self._listeners = reactor.client_listeners
+        self._config = reactor.server.config
+        self._sessions = reactor.server.sessions
 
     cdef bint accept(self, int fd) except -1:
         """Returns False if Python has to go on: for another kind of socket, a full node or an error."""

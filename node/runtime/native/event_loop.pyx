@@ -94,15 +94,22 @@ cdef class EventLoop:
     cdef int64_t _quick_turns, _writes, _output_bytes, _replication_bytes, _total_ns, _longest_ns
 
     def __cinit__(self, reactor, NativeInput native_input not None):
-        self._reactor, self._server, self._input = reactor, reactor.server, native_input
-        self._connections, self._by_session = reactor.connections, reactor.by_session
-        self._outgoing, self._poller = reactor.server.outgoing, Poller(reactor.epoll)
-        self._read_buffer, self._readers = bytearray(2 * READ_SIZE), [None] * MAX_BATCH_COMMANDS
-        self._callbacks, self._periodic = reactor.callbacks, reactor.periodic
+        self._reactor = reactor
+        self._server = reactor.server
+        self._input = native_input
+        self._connections = reactor.connections
+        self._by_session = reactor.by_session
+        self._outgoing = reactor.server.outgoing
+        self._poller = Poller(reactor.epoll)
+        self._read_buffer = bytearray(2 * READ_SIZE)
+        self._readers = [None] * MAX_BATCH_COMMANDS
+        self._callbacks = reactor.callbacks
+        self._periodic = reactor.periodic
         self._expiry = reactor.server.jobs.only(reactor.server.active_expiry.run)
         self._quick_writes = QuickWrites(reactor.server, reactor.node)
         self._quick_stream = QuickStream(reactor.server, reactor.node, native_input.dispatcher)
-        self._acceptor, self._closing = Acceptor(reactor), reactor.server.closing
+        self._acceptor = Acceptor(reactor)
+        self._closing = reactor.server.closing
         native_input.on_publish = self.publish
         if reactor.server.context.clock_ns is perf_counter_ns:  # the same clock, without a Python call
             native_input.dispatcher.timing.compiled_clock = _steady_ns
@@ -115,7 +122,9 @@ cdef class EventLoop:
         cdef int64_t began_ns, job_ns, wait_ns, now_ns = _steady_ns(), interval_ns = <int64_t>(seconds * 1e9)
         cdef int64_t check_at_ns = now_ns + interval_ns
         cdef int count, bus_fd = self._reactor.bus_fd
-        self._needs_full_turn, self._wants_turn, self._yield_at_ns = True, self._server.wants_turn, UNKNOWN
+        self._wants_turn = self._server.wants_turn
+        self._needs_full_turn = True
+        self._yield_at_ns = UNKNOWN
         self._asked_at_ns = UNKNOWN
         # Only another task changes these.
         self._wall_ahead_ms, self._stopped_ms, self._steady_ahead_ns = clock.settings()
@@ -133,7 +142,8 @@ cdef class EventLoop:
                 wait_ns = min(self._free_ns(others, began_ns), job_ns, self._until_periodic_ns(began_ns))
                 if wait_ns and self._poller.sleep(others.wakeup_fd, wait_ns):
                     now_ns = _steady_ns()
-                    lingers, check_at_ns = now_ns - began_ns < LINGER_NS, now_ns + interval_ns
+                    lingers = now_ns - began_ns < LINGER_NS
+                    check_at_ns = now_ns + interval_ns
                     continue
                 lingers = False
                 if not self._may_stay(others, _steady_ns()):
@@ -232,7 +242,8 @@ cdef class EventLoop:
         if is_full:
             self._prepare_for_python()
             ran_jobs = self._server.begin_turn(*clock.both_ms())
-            self._busy, self._unchecked_bytes = self._server.input.busy, 0
+            self._busy = self._server.input.busy
+            self._unchecked_bytes = 0
         else:
             self._quick_turns += 1
             if now_ms != self._turn_ms:
@@ -403,7 +414,8 @@ cdef class EventLoop:
         if count > 1:
             self._input.prefetch(self._reads, count)
         for index in range(count):
-            session, self._readers[index] = self._readers[index], None
+            session = self._readers[index]
+            self._readers[index] = None
             self._input.feed(session, self._reads[index])
 
     # --- replying ----------------------------------------------------------------------------------
@@ -462,7 +474,8 @@ cdef Py_ssize_t _send_pieces(int fd, list out) except -2:
     for index in range(len(out)):
         if type(out[index]) is not bytes:
             out[index] = bytes(out[index])
-        pieces[index].iov_base, pieces[index].iov_len = <char*><bytes>out[index], len(<bytes>out[index])
+        pieces[index].iov_base = <char*><bytes>out[index]
+        pieces[index].iov_len = len(<bytes>out[index])
     if len(out) == 1:
         return send(fd, pieces[0].iov_base, pieces[0].iov_len, 0)
     return writev(fd, pieces, len(out))

@@ -30,7 +30,8 @@ cdef class Poller:
     """`collect` and `linger` fill `events` and return their number."""
 
     def __cinit__(self, *args, **kwargs):
-        self._epoll_fd, self._timer_fd = -1, timerfd_create(CLOCK_MONOTONIC, TFD_CLOEXEC)
+        self._epoll_fd = -1
+        self._timer_fd = timerfd_create(CLOCK_MONOTONIC, TFD_CLOEXEC)
         if self._timer_fd < 0:
             PyErr_SetFromErrno(OSError)
 
@@ -55,7 +56,8 @@ cdef class Poller:
     cdef bint sleep(self, int wakeup_fd, int64_t timeout_ns) except -1:
         """Wait until a socket is ready. Returns False after the timeout, or if `wakeup_fd` is readable."""
         cdef pollfd[2] watched
-        watched[0], watched[1] = pollfd(self._epoll_fd, POLLIN, 0), pollfd(wakeup_fd, POLLIN, 0)
+        watched[0] = pollfd(self._epoll_fd, POLLIN, 0)
+        watched[1] = pollfd(wakeup_fd, POLLIN, 0)
         self.stop_timer()
         with nogil:
             poll(watched, 2, timeout_ns // 1_000_000 + 1)

@@ -31,10 +31,15 @@ cdef enum:
 @cython.final
 cdef class QuickStream:
     def __cinit__(self, server, node, NativeDispatcher dispatcher not None):
-        self.fd, self._dispatcher, self._node, self._effects = CLOSED, dispatcher, node, server.effects
-        self._aof, self._stream = server.aof, server.replication.stream
+        self.fd = CLOSED
+        self._dispatcher = dispatcher
+        self._node = node
+        self._effects = server.effects
+        self._aof = server.aof
+        self._stream = server.replication.stream
         self._apply = server.replay.in_place
-        self._ready_keys, self._serve_blocked = server.runner.ready_keys, server.runner.serve_blocked
+        self._ready_keys = server.runner.ready_keys
+        self._serve_blocked = server.runner.serve_blocked
 
     def __dealloc__(self):
         release(&self._output)
@@ -43,8 +48,11 @@ cdef class QuickStream:
         """Take over a `SteadyStream`, unless it has to be fsynced or passed on."""
         if not (self._stream.attached or (self._aof.is_recording and self._aof.syncs_always)):
             self._link, self._socket, self._end = steady
-            self.fd, self._session, self._confirms = fd, self._link.session, bool(self._link.confirmation())
-            self._is_recording, self._has_whole_aof = self._aof.is_recording, self._aof.is_whole
+            self._session = self._link.session
+            self._confirms = bool(self._link.confirmation())
+            self.fd = fd
+            self._is_recording = self._aof.is_recording
+            self._has_whole_aof = self._aof.is_whole
 
     cdef bint reads(self, int fd) except -1:
         """A client of the same turn may have changed something, which is published only at its end."""

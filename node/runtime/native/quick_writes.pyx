@@ -34,10 +34,17 @@ cdef enum:
 @cython.final
 cdef class QuickWrites:
     def __cinit__(self, server, node):
-        self._server, self._node, self._propagation, self._sent = server, node, server.propagation, []
-        self._writes, self._unit = server.propagation.writes, server.propagation.unit
-        self._aof, self._aof_pending, self._stream = server.aof, server.aof.pending, server.propagation.stream
-        self._outgoing, self._marker_requests = server.outgoing, server.gates.marker_requests
+        self._server = server
+        self._node = node
+        self._propagation = server.propagation
+        self._sent = []
+        self._writes = server.propagation.writes
+        self._unit = server.propagation.unit
+        self._aof = server.aof
+        self._aof_pending = server.aof.pending
+        self._stream = server.propagation.stream
+        self._outgoing = server.outgoing
+        self._marker_requests = server.gates.marker_requests
 
     cdef bint propagate(self) except -1:
         """Pass on the turn's writes. Returns False if they need a full turn before they are acknowledged."""
@@ -87,7 +94,8 @@ cdef class QuickWrites:
         """Begin to write directly, if the AOF allows it."""
         fd = self._node.aof_appender.direct_fd() if self._aof.is_recording else NO_FILE
         if fd is not None:
-            self._aof_fd, self._has_database = fd, has_database
+            self._aof_fd = fd
+            self._has_database = has_database
             self._replicas = self._stream.attached if self._stream.is_recording else None
             self._credit_bytes = self._server.client_limits.credit_bytes
             self._propagation.catch_up = self._catch_up
@@ -121,7 +129,8 @@ cdef class QuickWrites:
             store(session, OUT_BYTES, len(writes))
 
     def _catch_up(self):
-        writes, self._sent = b"".join(self._sent), []
+        writes = b"".join(self._sent)
+        self._sent = []
         if writes and self._aof_fd != NO_FILE:
             self._node.aof_appender.count_direct(len(writes))
         if writes and self._replicas is not None:
