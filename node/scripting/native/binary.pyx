@@ -115,7 +115,8 @@ cdef void _next_item(Input* format, Item* item) noexcept nogil:
     if format.at == format.end:
         item.kind = 0
         return
-    item.kind, item.size = format.at[0], _usual_size(format.at[0])
+    item.kind = format.at[0]
+    item.size = _usual_size(format.at[0])
     format.at += 1
     if item.kind in b"ciI" and c'0' <= format.at[0] <= c'9':
         item.size = 0
@@ -225,7 +226,8 @@ cdef bint _unpack_item(State* state, Input* data, const Item* item) noexcept nog
         return True
     cdef uint64_t bits = take_unsigned(data, item.size, item.is_little_endian)
     cdef double number = bits
-    short_form.bits, form.bits = bits, bits
+    short_form.bits = bits
+    form.bits = bits
     if item.kind in b"fd":
         number = short_form.number if item.kind == c'f' else form.number
     elif item.kind in b"bhil":

@@ -71,7 +71,8 @@ cdef bint _pack(Text* out, int index, int depth_left) noexcept nogil:
 cdef void _add_sized(Text* out, int mark, int power, uint64_t number, uint64_t greatest) noexcept nogil:
     """Add a mark and a number. `mark` stands for 2**power bytes, which grow until `greatest` would fit."""
     while power < 3 and greatest >> (8 << power):
-        mark, power = mark + 1, power + 1
+        mark += 1
+        power += 1
     add_byte(out, mark)
     add_unsigned(out, number, 1 << power, False)
 
@@ -81,7 +82,8 @@ cdef bint _pack_number(Text* out, double number) noexcept nogil:
     cdef Single short_form
     cdef Double long_form
     if whole != number:
-        short_form.number, long_form.number = <float>number, number
+        short_form.number = <float>number
+        long_form.number = number
         if short_form.number == number:
             _add_sized(out, FLOAT_32, 2, short_form.bits, 0)
         else:
@@ -191,7 +193,8 @@ cdef bint _push_number(State* state, int mark, uint64_t bits, int width) noexcep
     cdef Single short_form
     cdef Double long_form
     cdef double number = bits
-    short_form.bits, long_form.bits = bits, bits
+    short_form.bits = bits
+    long_form.bits = bits
     if mark < UNSIGNED_8:
         number = short_form.number if mark == FLOAT_32 else long_form.number
     elif mark >= SIGNED_8:

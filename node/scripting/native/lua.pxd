@@ -101,7 +101,8 @@ cdef inline Py_ssize_t array_length(State* state, int table) noexcept nogil:
         if not 1 <= key < 1e15 or key != <uint64_t>key:
             pop(state, 2)
             return IS_MAP if key < 1e15 else IS_UNUSUAL
-        count, greatest = count + 1, max(greatest, key)
+        count += 1
+        greatest = max(greatest, key)
         pop(state, 1)
     if not count and lua.getmetatable(state, table):  # it may stand for a read-only table
         return IS_UNUSUAL
@@ -136,8 +137,11 @@ cdef struct Text:
 
 cdef inline void begin_text(State* state, Text* text) noexcept nogil:
     lua.pushnil(state)
-    text.state, text.anchor = state, lua.gettop(state)
-    text.data, text.size, text.capacity = text.first, 0, FIRST_TEXT_BYTES
+    text.state = state
+    text.anchor = lua.gettop(state)
+    text.data = text.first
+    text.size = 0
+    text.capacity = FIRST_TEXT_BYTES
 
 
 cdef inline char* room_for(Text* text, size_t size) noexcept nogil:
