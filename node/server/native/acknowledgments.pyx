@@ -25,8 +25,11 @@ cdef enum:
 @cython.final
 cdef class Acknowledgments:
     def __cinit__(self, server, NativeDispatcher dispatcher not None):
-        self._server, self._replication, self._dispatcher = server, server.replication, dispatcher
-        self._keyspace, self._replicas = server.keyspace, server.replication.stream.attached
+        self._server = server
+        self._replication = server.replication
+        self._dispatcher = dispatcher
+        self._keyspace = server.keyspace
+        self._replicas = server.replication.stream.attached
         self._waiting = server.blocked.by_reason(BlockReason.WAIT)
 
     cdef bint run(self, session, Share* share) except -1:
@@ -50,7 +53,8 @@ cdef class Acknowledgments:
         else:
             return False
         if not self.is_current:
-            self.is_current, self._is_awaited = True, self._server.awaits_acknowledgments
+            self._is_awaited = self._server.awaits_acknowledgments
+            self.is_current = True
         if self._is_awaited:
             return False
         dispatcher.enter(session, share)
@@ -59,21 +63,24 @@ cdef class Acknowledgments:
         if dispatcher.checks.check_as_client(command, argv, request.argc) == REFUSED:
             return False
         skip(share, &request)
-        request.spans_slots, request.reply_bytes = False, 0
+        request.spans_slots = False
+        request.reply_bytes = 0
         dispatcher.finish(&request)
         if synced_offset != ABSENT:
             replica.synced_offset = synced_offset
         if sequence != ABSENT and (durable := self._server.durable) is not None:
             if durable.confirmations is not None:
                 durable.confirmations.acknowledge(replica, sequence)
-        replica.acked_offset, replica.has_acknowledged = max(replica.acked_offset, offset), True
+        replica.acked_offset = max(replica.acked_offset, offset)
+        replica.has_acknowledged = True
         replica.last_seen_ms = self._keyspace.steady_ms
         if self._waiting:
             dispatcher.publish()
             self._server.tracking.running = session  # as in any command, their next ones wait for a turn
             end_waits(self._server.blocked)
             self._server.tracking.running = None
-            dispatcher.has_called_python, dispatcher.is_share_over = True, False
+            dispatcher.has_called_python = True
+            dispatcher.is_share_over = False
         return True
 
 

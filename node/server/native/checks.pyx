@@ -46,9 +46,13 @@ cdef object ASKING = int(Flag.ASKING)
 cdef class Checks:
     def __cinit__(self, context, acl, Commands commands not None):
         gates = context.gates
-        self._context, self._gates, self._acl, self._commands = context, gates, acl, commands
+        self._context = context
+        self._gates = gates
+        self._acl = acl
+        self._commands = commands
         self._need_python = gates.mask(lambda gate: not gate.is_compiled)
-        self._closing_exec, self._marker_requests = gates.closing_exec, gates.marker_requests
+        self._closing_exec = gates.closing_exec
+        self._marker_requests = gates.marker_requests
         self._for_markers = gates.mask(lambda gate: gate.name in (MARKER_FOR_A_WRITE, MARKER_FOR_A_READ))
         self._for_read_markers = gates.mask(lambda gate: gate.name == MARKER_FOR_A_READ)
         self._for_replicas = gates.mask(lambda gate: gate.name == REPLICA_NEEDS_PYTHON)
@@ -57,7 +61,8 @@ cdef class Checks:
         self._for_keys_in_flight = gates.mask(
             lambda gate: gate.when is has_keys_in_flight and gate.refusal is GateChecks.hold_leaving
         )
-        self._has_whole_databases, self.home_slot = gates.config.cluster_whole_databases, NO_SLOT
+        self._has_whole_databases = gates.config.cluster_whole_databases
+        self.home_slot = NO_SLOT
 
     cdef int begin(self, bint is_replay) except -1:
         """Read the gates. Replayed commands have passed them before."""
@@ -67,14 +72,16 @@ cdef class Checks:
         self.served = None if is_replay else self._gates.served
         self.serves_any_slot = self.served is not None and self._gates.serves_any_slot
         if self._has_whole_databases:
-            self._served_by_server, self._has_databases = self.served, self._gates.has_databases
+            self._served_by_server = self.served
+            self._has_databases = self._gates.has_databases
 
     cdef int select(self, database) except -1:
         if self._has_whole_databases:
             self.home_slot = NO_SLOT if database.home_slot is None else database.home_slot
 
     cdef int begin_client(self, session) except -1:
-        self._session, self._permissions = session, None
+        self._session = session
+        self._permissions = None
         closed = load(session, CLOSED_GATES) or self._gates.closed_for(session)
         self._closed = self._closed_by_server & PyLong_AsUnsignedLongLongMask(closed)
         if self._has_whole_databases:
@@ -87,13 +94,15 @@ cdef class Checks:
 
     cdef int _check_home_slot(self, session) except -1:
         """In a whole database, this one check stands for those of all keys. See `ServerSession.home_slot`."""
-        self.served, self._serves_reads = self._served_by_server, False
+        self.served = self._served_by_server
+        self._serves_reads = False
         if self.home_slot == NO_SLOT or self.served is None:
             return 0
         if self._has_databases and not load(session, IS_LINK):
             return 0
         cdef char level = (<char*>self.served)[self.home_slot]
-        self.served, self._serves_reads = None, level == SERVED_FOR_READS
+        self.served = None
+        self._serves_reads = level == SERVED_FOR_READS
         if level != SERVED:
             self._closed |= self._for_slots
 
@@ -136,7 +145,8 @@ cdef class Checks:
             return self._check_by_declaration(command, argv, argc)
         if command.has_keys:
             argv += command.first_key
-            slot, span = slot_of(argv[0]), _key_span(command, argc)
+            slot = slot_of(argv[0])
+            span = _key_span(command, argc)
             if self.served is not None:
                 if (<char*>self.served)[slot] != SERVED and not self.serves(command, slot):
                     return REFUSED

@@ -58,9 +58,11 @@ cdef class NativeInput:
     """Stands in front of `ClientInput`. After `feed`, call `publish` before other code uses the server."""
 
     def __cinit__(self, server):
-        self._context, self._input = server.context, server.input
+        self._context = server.context
+        self._input = server.input
         self._active = server.context.active_clients.sessions
-        self._reference, self._client_limits = server.dispatcher, server.client_limits
+        self._reference = server.dispatcher
+        self._client_limits = server.client_limits
         self._client_eviction = server.client_eviction
         self.dispatcher = NativeDispatcher(server.context, server.table, server.runner, server.acl)
         self.scripts = NativeScripts(self.dispatcher, server.runner, server.scripts, server.effects)
@@ -133,7 +135,8 @@ cdef class NativeInput:
         store(session, LAST_SEEN_MS, self._steady_ms)
         store(session, TOTAL_INPUT_BYTES, <Py_ssize_t>load(session, TOTAL_INPUT_BYTES) + data.size)
         self._active.add(session)
-        self._reads, self._input_bytes = self._reads + 1, self._input_bytes + data.size
+        self._reads += 1
+        self._input_bytes += data.size
         if not load(load(session, PARSER), AWAITED):
             return self._run_input(session, data, None)
         cdef bytearray joined = load(session, PARSER).take_back()
@@ -158,7 +161,8 @@ cdef class NativeInput:
                 if owner is None or share.size:
                     owner = PyByteArray_FromStringAndSize(rest.data, rest.size)
                 load(session, PARSER).set_aside(owner, awaited)
-                rest.size, share.may_have_grown = 0, True
+                rest.size = 0
+                share.may_have_grown = True
         if rest.size or has_grown:
             self.dispatcher.needs_full_turn = True
             self.publish()
@@ -228,7 +232,8 @@ cdef class NativeInput:
                 pass
         dispatcher.publish()
         _remove_read(waiting, &share)
-        errors, dispatcher.errors = dispatcher.errors, []
+        errors = dispatcher.errors
+        dispatcher.errors = []
         return share.size, errors
 
     # --- the loop ----------------------------------------------------------------------------------
@@ -306,7 +311,8 @@ cdef list _take(Share* share):
     cdef Slice rest = unread(share)
     argv = take_command(&rest) if share.parsed is NULL else <list?>(<object>share.parsed)[share.count]
     if argv is not None:
-        share.count, share.size = share.count + 1, share.data.size - rest.size
+        share.count += 1
+        share.size = share.data.size - rest.size
     return argv
 
 

@@ -26,15 +26,24 @@ cdef class Command:
     """A `CommandEntry` in C types, with the statistics that have not been added to it yet."""
 
     def __cinit__(self, bytes name not None, entry, int index):
-        self.name, self.entry, self.index = name, entry, index
-        self.kind, self.gates = KINDS[traits.kind_of(name, entry)], UINT64_MAX
-        self.first_argument, self.min_args, self.max_args = entry.skip, entry.min_args, entry.max_args
-        self.may_grow, self.is_write, self.changes_data = entry.may_grow, entry.is_write, entry.changes_data
-        self.runs_in_scripts, self.access = entry.runs_in_scripts, traits.key_access(entry)
+        self.name = name
+        self.entry = entry
+        self.index = index
+        self.kind = KINDS[traits.kind_of(name, entry)]
+        self.gates = UINT64_MAX
+        self.first_argument = entry.skip
+        self.min_args = entry.min_args
+        self.max_args = entry.max_args
+        self.may_grow = entry.may_grow
+        self.is_write = entry.is_write
+        self.changes_data = entry.changes_data
+        self.runs_in_scripts = entry.runs_in_scripts
+        self.access = traits.key_access(entry)
         cdef tuple roles = traits.roles_of(entry)
         self.is_read, self.is_subscription, self.is_replconf, self.may_add_job = roles
         if self.kind in (HANDLER, CONNECTION, WATCH):  # scripts and EXEC have keys that vary
-            self.has_keys, self.is_irregular = entry.names_keys, traits.is_irregular(entry)
+            self.has_keys = entry.names_keys
+            self.is_irregular = traits.is_irregular(entry)
             self.first_key, self.key_step, self.key_count, self.after_keys = <tuple?>traits.key_layout(entry)
         if (compiled := traits.compiled_handler(entry)) is not None:
             self.run = (<Handler?>compiled).run
@@ -45,8 +54,11 @@ cdef class Commands:
     """Finds commands by name, in any case. Each is added when it is first used."""
 
     def __cinit__(self, table, statistics):
-        self._entries, self._subcommands = table.entries, table.subcommands
-        self._counted, self.all, self._statistics = [], [], statistics
+        self._entries = table.entries
+        self._subcommands = table.subcommands
+        self._counted = []
+        self.all = []
+        self._statistics = statistics
 
     cdef Command find(self, Slice name):
         if not 3 <= name.size <= MAX_NAME_BYTES:
@@ -78,7 +90,8 @@ cdef class Commands:
         }
         command.subcommands = direct or None
         cdef int bucket = _bucket_of(slice_of(name))
-        command.next, self._buckets[bucket] = self._buckets[bucket], <void*>command
+        command.next = self._buckets[bucket]
+        self._buckets[bucket] = <void*>command
         return command
 
     cdef Command _create(self, bytes name, entry):
@@ -102,7 +115,9 @@ cdef class Commands:
             command.entry.nanoseconds += command.nanoseconds
             if command.cross_slot_calls:
                 self._statistics.cross_slot_calls[command.entry.spec.full_name] += command.cross_slot_calls
-            command.is_counted, command.nanoseconds, command.cross_slot_calls = False, 0, 0
+            command.is_counted = False
+            command.nanoseconds = 0
+            command.cross_slot_calls = 0
             for bucket in range(HISTOGRAM_BUCKETS):
                 if command.histogram_ns[bucket]:
                     command.entry.histogram_ns[bucket] += command.histogram_ns[bucket]

@@ -55,14 +55,20 @@ cdef int64_t SHARE_NS = command_timing.SHARE_NS
 cdef class NativeDispatcher:
     def __cinit__(self, context, table, runner, acl):
         self._keyspace = <KeyspaceState?>context.keyspace
-        self._outgoing, self._runner = context.outgoing, runner
-        self._tracking, self._ready_keys = runner.replies.tracking, runner.ready_keys
-        self._table, self.commands = table, Commands(table, context.statistics)
+        self._outgoing = context.outgoing
+        self._runner = runner
+        self._tracking = runner.replies.tracking
+        self._ready_keys = runner.ready_keys
+        self._table = table
+        self.commands = Commands(table, context.statistics)
         self.checks = Checks(context, acl, self.commands)
         self.timing = Timing(runner.timer, self.commands)
-        self.call, self.writes, self.errors = NativeCall(), Writes(runner.propagation), []
+        self.call = NativeCall()
+        self.writes = Writes(runner.propagation)
+        self.errors = []
         self._waiters = Waiters(runner, self.call, self.commands, self.checks, self.timing, self.writes)
-        self._pubsub, self._command_logs = <PubSub?>runner.replies.pubsub, runner.replies.command_logs
+        self._pubsub = <PubSub?>runner.replies.pubsub
+        self._command_logs = runner.replies.command_logs
 
     # --- the state ---------------------------------------------------------------------------------
 
@@ -83,13 +89,16 @@ cdef class NativeDispatcher:
             self.checks.select(self.call.db)
             self.timing.home_slot = self.checks.home_slot
         self._session = self.call.session = session
-        self.call.resp, self.tracker = load(session, RESP), load(session, TRACKER)
+        self.call.resp = load(session, RESP)
+        self.tracker = load(session, TRACKER)
         if self.tracker is not None:
-            self._tracking.running, self._tracks_reads = session, self.tracker.remembers
+            self._tracking.running = session
+            self._tracks_reads = self.tracker.remembers
         self.checks.begin_client(session)
         self.timing.started_ns = self.timing.now_ns()
         share.until_ns = self._until_ns = share.until_ns or self.timing.started_ns + SHARE_NS
-        self._queued_bytes, self._max_output_bytes = load(session, OUT_BYTES), share.max_output_bytes
+        self._queued_bytes = load(session, OUT_BYTES)
+        self._max_output_bytes = share.max_output_bytes
         self.is_share_over = False
 
     cdef int leave(self) except -1:
@@ -123,8 +132,10 @@ cdef class NativeDispatcher:
 
     cdef int set_clocks(self, now_ms, steady_ms) except -1:
         """Advance the keyspace's clocks. They are the only state that may change before `publish`."""
-        self._keyspace.now_ms, self._keyspace.steady_ms = now_ms, steady_ms
-        self.call.now_ms, self.call.steady_ms = now_ms, steady_ms
+        self._keyspace.now_ms = now_ms
+        self._keyspace.steady_ms = steady_ms
+        self.call.now_ms = now_ms
+        self.call.steady_ms = steady_ms
 
     # --- before a command --------------------------------------------------------------------------
 
@@ -213,7 +224,8 @@ cdef class NativeDispatcher:
                 break
             if not (self.allows(request, OUTERMOST) or (count == 0 and self._allows_in_open_slot(request))):
                 break
-            count, used = count + 1, used + request.argc
+            count += 1
+            used += request.argc
             if is_kind(request, CONNECTION):
                 break
         if count > 1:
@@ -250,7 +262,8 @@ cdef class NativeDispatcher:
         try:
             is_done = call_handler(call, request, &self.has_called_python)
             if self._pubsub.has_left_work:
-                self.may_have_left_work, self._pubsub.has_left_work = True, False
+                self.may_have_left_work = True
+                self._pubsub.has_left_work = False
             if is_done and call.attached:
                 self._queue_attached()
         except Exception as error:
@@ -259,7 +272,8 @@ cdef class NativeDispatcher:
             self.reply(self._runner.failed(command.entry, error), False)
         if not is_done:
             call.discard_reply(replied)
-            call.propagated.size, call.more_propagated = 0, 0
+            call.propagated.size = 0
+            call.more_propagated = 0
             if not self._is_replay:
                 self._call_python(session, request, nesting)
             elif nesting == OUTERMOST:

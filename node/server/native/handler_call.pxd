@@ -7,8 +7,12 @@ from shoal.node.server.native.requests cimport Request
 
 cdef inline bint call_handler(NativeCall call, const Request* request, bint* has_called_python) except -1:
     """Run the handler, and tell indexes, watchers and observers. Returns False if Python must run it."""
-    call.argv, call.argc, call.slot = request.argv, request.argc, request.slot
-    call.propagated.size, call.more_propagated, call.has_uncounted_change = 0, 0, False
+    call.argv = request.argv
+    call.argc = request.argc
+    call.slot = request.slot
+    call.propagated.size = 0
+    call.more_propagated = 0
+    call.has_uncounted_change = False
     if (<Command>request.command).run is NULL or (<Command>request.command).run(call) == DECLINED:
         return False
     call.recount()

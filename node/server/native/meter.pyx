@@ -35,8 +35,10 @@ cdef struct Charge:
 @cython.no_gc_clear
 cdef class Meter:
     def __cinit__(self, rates, rng):
-        self._rates, self._samples = rates, rates.samples
-        self._random, self._profile_gap = rng.getrandbits(64), INT64_MAX
+        self._rates = rates
+        self._samples = rates.samples
+        self._random = rng.getrandbits(64)
+        self._profile_gap = INT64_MAX
 
     def __dealloc__(self):
         PyBuffer_Release(&self._cells)

@@ -25,7 +25,8 @@ cdef class KeyPattern:
     cdef object glob  # None for a key or a prefix
 
     def __cinit__(self, bytes pattern not None, int access):
-        self.access, self.is_prefix = access, pattern.endswith(b"*")
+        self.access = access
+        self.is_prefix = pattern.endswith(b"*")
         self.literal = pattern.removesuffix(b"*")
         self.glob = None if SPECIAL.isdisjoint(self.literal) else compile_glob(pattern)
 
@@ -67,7 +68,9 @@ cdef class Permissions:
     """Kept in `User.compiled` until the user's rules change."""
 
     def __cinit__(self, user, catalog, list commands not None):
-        self._rules, self._catalog, self._commands = tuple(user.selectors), catalog, commands
+        self._rules = tuple(user.selectors)
+        self._catalog = catalog
+        self._commands = commands
 
     cdef object _bit(self, Command command):
         return 0 if command.kind == OTHER else self._catalog.bit(command.entry.spec)

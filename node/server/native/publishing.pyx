@@ -25,7 +25,9 @@ cdef Outcome _publish(NativeCall call, bint sharded) except FAILED:
         return DECLINED
     if server.gates.has_backlog if cluster is None else server.gates.serves_any_slot:
         return DECLINED
-    channel, message, pubsub = to_bytes(call.argv[1]), to_bytes(call.argv[2]), <PubSub?>server.pubsub
+    channel = to_bytes(call.argv[1])
+    message = to_bytes(call.argv[2])
+    pubsub = <PubSub?>server.pubsub
     receivers = pubsub.publish_sharded(channel, message) if sharded else pubsub.publish(channel, message)
     write_integer(&call.reply, receivers)
     if cluster is not None:
@@ -47,7 +49,8 @@ cdef Outcome _change_subscription(NativeCall call, bint adds) except FAILED:
     session = call.session
     if call.argc != 2 or not call.can_wait or session.is_on_plain_port or session.is_on_sentinel_port:
         return DECLINED
-    name, pubsub = to_bytes(call.argv[1]), <PubSub?>session.server.pubsub
+    name = to_bytes(call.argv[1])
+    pubsub = <PubSub?>session.server.pubsub
     count = pubsub.add(session, CHANNEL, name) if adds else pubsub.discard(session, CHANNEL, name)
     write_header(&call.reply, c'>' if call.resp == 3 else c'*', 3)
     write_bulk(&call.reply, literal(b"subscribe" if adds else b"unsubscribe"))

@@ -86,7 +86,8 @@ cdef inline bint _parse(Slice data, Request* request, Slice* argv, Py_ssize_t ro
         at = parse_bulk(at, end, &argv[index])
         if at is NULL:
             return False
-    request.argc, request.encoded = argc, Slice(data.data, at - data.data)
+    request.argc = argc
+    request.encoded = Slice(data.data, at - data.data)
     return True
 
 
@@ -98,7 +99,8 @@ cdef inline bint _borrow(list words, Request* request, Slice* argv, Py_ssize_t r
         if type(word) is not bytes:
             return False
         argv[index] = slice_of(<bytes>word)
-    request.argc, request.encoded = len(words), Slice(NULL, encoded_size(argv, len(words)))
+    request.argc = len(words)
+    request.encoded = Slice(NULL, encoded_size(argv, len(words)))
     return True
 
 

@@ -47,16 +47,21 @@ cdef class NativeScripts(Bridge):
     """The compiled counterpart of `Scripts.run` and `ScriptCalls.call`. It implements `CompiledScripts`."""
 
     def __cinit__(self, NativeDispatcher dispatcher not None, runner, scripts, list effects not None):
-        self._dispatcher, self._runner, self._scripts = dispatcher, runner, scripts
+        self._dispatcher = dispatcher
+        self._runner = runner
+        self._scripts = scripts
         self._tracking = runner.replies.tracking
-        self._calls, self._session, self._effects = scripts.calls, scripts.calls.session, effects
+        self._calls = scripts.calls
+        self._session = scripts.calls.session
+        self._effects = effects
         self._time = dispatcher.commands.find(literal(b"time"))
 
     # --- starting ----------------------------------------------------------------------------------
 
     cdef bint run(self, session, Share* share) except -1:
         """Run the next commands that call scripts. Returns whether it ran any."""
-        self._caller, self._share = session, share[0]
+        self._caller = session
+        self._share = share[0]
         run = self._start(True)
         if run is None or load(run.script, IS_BOUNDED):
             outcome = FINISHED if run is None else self._execute_all(run)
@@ -65,7 +70,8 @@ cdef class NativeScripts(Bridge):
                 self._switch = self._scripts.suspension.worker.switch
                 self._body = (<object>self)._execute_all
             outcome = self._switch(self._body, run)
-        self._caller, share[0] = None, self._share
+        self._caller = None
+        share[0] = self._share
         if outcome is not FINISHED:
             self._suspend(session, outcome, load(self._calls, RUNNING) or run)
         return run is not None
@@ -117,8 +123,11 @@ cdef class NativeScripts(Bridge):
         cdef Command command = <Command>request.command
         cdef int64_t key_count = 0
         parse_integer(request.argv[FIRST_KEY - 1], &key_count)
-        self.arguments, self.argument_count = request.argv + FIRST_KEY, request.argc - FIRST_KEY
-        self.key_count, self.resp, dispatcher.timing.last_command = key_count, dispatcher.call.resp, command
+        self.arguments = request.argv + FIRST_KEY
+        self.argument_count = request.argc - FIRST_KEY
+        self.key_count = key_count
+        self.resp = dispatcher.call.resp
+        dispatcher.timing.last_command = command
         is_read_only = not command.is_write or <int>load(script, FLAGS) & NO_WRITES != 0
         if dispatcher.checks.marking:
             dispatcher.checks.request_marker(command, not is_read_only)
@@ -133,7 +142,8 @@ cdef class NativeScripts(Bridge):
         """Find the declared keys and their slot. Returns whether they may be used here."""
         cdef NativeDispatcher dispatcher = self._dispatcher
         cdef int64_t index, count
-        request.slot, request.spans_slots = NO_SLOT, False
+        request.slot = NO_SLOT
+        request.spans_slots = False
         if request.argc < FIRST_KEY or not parse_integer(request.argv[FIRST_KEY - 1], &count):
             return False
         if not 0 <= count <= request.argc - FIRST_KEY:
@@ -171,10 +181,13 @@ cdef class NativeScripts(Bridge):
 
     cdef int run_nested(self, session, const Share* share, Request* request) except -1:
         """Run a script that has passed `may_nest`. No command since then can have removed it."""
-        self._caller, self._share, self._request = session, share[0], request[0]
+        self._caller = session
+        self._share = share[0]
+        self._request = request[0]
         run = self._begin(self._find(request))
         self._reply(run, self._call(run))
-        self._caller, request.reply_bytes = None, self._request.reply_bytes
+        self._caller = None
+        request.reply_bytes = self._request.reply_bytes
 
     # --- running -----------------------------------------------------------------------------------
 
@@ -196,14 +209,17 @@ cdef class NativeScripts(Bridge):
 
     cdef object _call(self, ScriptRun run):
         """Returns the script's reply, unless the bridge has encoded it."""
-        script, entry = run.script, (<Command>self._request.command).entry
-        self.result.size, self.has_result = 0, False
+        script = run.script
+        entry = (<Command>self._request.command).entry
+        self.result.size = 0
+        self.has_result = False
         try:
             reply = load(script, COMPILED)()
             if not self.has_result:
                 reply = script.interpreter.to_reply(script.name, reply)
         except Exception as error:
-            self.has_result, reply = False, script.interpreter.explain(script.name, error)
+            reply = script.interpreter.explain(script.name, error)
+            self.has_result = False
         return self._runner.failed(entry, reply) if isinstance(reply, Exception) else reply
 
     cdef bint takes_result(self) except -1:
@@ -228,7 +244,9 @@ cdef class NativeScripts(Bridge):
     cdef bint run_command(self, const Slice* argv, int argc, Slice* reply) except -1:
         cdef NativeDispatcher dispatcher = self._dispatcher
         cdef Request request
-        request.argv, request.argc, request.encoded = argv, argc, Slice(NULL, encoded_size(argv, argc))
+        request.argv = argv
+        request.argc = argc
+        request.encoded = Slice(NULL, encoded_size(argv, argc))
         cdef ScriptRun run = load(self._calls, RUNNING)
         if run is None or not run.is_ordinary:
             return False
@@ -241,7 +259,8 @@ cdef class NativeScripts(Bridge):
             run.wrote = True
             self._written_bytes += request.encoded.size
             if self._written_bytes > MAX_WRITTEN_BYTES:
-                dispatcher.needs_full_turn, self._written_bytes = True, 0
+                dispatcher.needs_full_turn = True
+                self._written_bytes = 0
         cdef Py_ssize_t replied = dispatcher.call.reply.size
         cdef int64_t began_ns = dispatcher.timing.now_ns()
         cdef int resp = dispatcher.call.resp
@@ -254,7 +273,8 @@ cdef class NativeScripts(Bridge):
         except Exception as error:  # the script could catch it, and go on without the write's record
             self._runner.stop((<Command>request.command).entry, error)
         reply[0] = Slice(dispatcher.call.reply.data + replied, dispatcher.call.reply.size - replied)
-        dispatcher.call.resp, dispatcher.call.reply.size = resp, replied
+        dispatcher.call.resp = resp
+        dispatcher.call.reply.size = replied
         dispatcher.timing.record(self._session, &request, dispatcher.timing.now_ns() - began_ns)
         return True
 
@@ -286,7 +306,8 @@ cdef class NativeScripts(Bridge):
 
     cpdef int publish(self) except -1:
         if self.error is not None:
-            error, self.error = self.error, None
+            error = self.error
+            self.error = None
             raise error
         running = self._tracking.running  # its own invalidations still have to wait for the script's reply
         self._dispatcher.needs_full_turn = True

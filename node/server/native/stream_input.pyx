@@ -22,12 +22,15 @@ cdef class StreamInput:
     cdef object _aof
 
     def __cinit__(self, NativeDispatcher dispatcher not None, NativeTransactions transactions not None, aof):
-        self._dispatcher, self._transactions, self._aof = dispatcher, transactions, aof
+        self._dispatcher = dispatcher
+        self._transactions = transactions
+        self._aof = aof
 
     def run(self, session, bytes data not None, Py_ssize_t start):
         """See `Replay.apply_in_place`."""
         cdef KeyspaceState keyspace = self._dispatcher._keyspace
-        was_replaying, keyspace.is_replaying = keyspace.is_replaying, True
+        was_replaying = keyspace.is_replaying
+        keyspace.is_replaying = True
         try:
             return self._run(session, data, start)
         finally:
@@ -53,7 +56,8 @@ cdef class StreamInput:
         cdef Py_ssize_t size = share.size
         request = None if dispatcher.errors or dispatcher.is_share_over else self._take_request(&share)
         dispatcher.publish()
-        errors, dispatcher.errors = dispatcher.errors, []
+        errors = dispatcher.errors
+        dispatcher.errors = []
         return size, errors, request, share.size - size
 
     cdef bytes _take_request(self, Share* share):
@@ -70,7 +74,8 @@ cdef class StreamInput:
         if not (_equals(argv[2], literal(b"*")) or _starts_with(argv[2], literal(b"marker="))):
             return None
         skip(share, &request)
-        request.spans_slots, request.reply_bytes = False, 0
+        request.spans_slots = False
+        request.reply_bytes = 0
         self._dispatcher.finish(&request)
         return to_bytes(argv[2])
 

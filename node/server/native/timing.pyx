@@ -16,7 +16,9 @@ from shoal.node.server.monitoring.meter import named_keys
 @cython.final
 cdef class Timing:
     def __cinit__(self, timer, Commands commands not None):
-        self._timer, self.meter, self._commands = timer, <Meter?>timer.meter, commands
+        self._timer = timer
+        self.meter = <Meter?>timer.meter
+        self._commands = commands
 
     cdef int begin(self, bint is_replay) except -1:
         self._is_metered = self.meter.is_on and not is_replay
@@ -30,7 +32,8 @@ cdef class Timing:
     cdef int64_t count(self, session, const Request* request) except? -1:
         """`record` the time since the client's previous command, and return it."""
         cdef int64_t now_ns = self.now_ns(), elapsed_ns = now_ns - self.started_ns
-        self.last_command, self.started_ns = <Command>request.command, now_ns
+        self.last_command = <Command>request.command
+        self.started_ns = now_ns
         self.record(session, request, elapsed_ns)
         return elapsed_ns
 

@@ -40,7 +40,9 @@ cdef Slice QUEUED = literal(b"+QUEUED\r\n")
 @cython.final
 cdef class NativeTransactions:
     def __cinit__(self, config, NativeDispatcher dispatcher not None, NativeScripts scripts not None):
-        self._config, self._dispatcher, self._scripts = config, dispatcher, scripts
+        self._config = config
+        self._dispatcher = dispatcher
+        self._scripts = scripts
 
     def __dealloc__(self):
         release(&self._requests)
@@ -85,7 +87,8 @@ cdef class NativeTransactions:
         cdef Slice* argv = <Slice*>self._arguments.data
         cdef Py_ssize_t index
         for index in range(self._requests.size // <Py_ssize_t>sizeof(Request)):
-            requests[index].argv, argv = argv, argv + requests[index].argc
+            requests[index].argv = argv
+            argv += requests[index].argc
         return requests
 
     cdef bint _run_whole(self, session, Share* ahead) except -1:
@@ -95,7 +98,8 @@ cdef class NativeTransactions:
         cdef Py_ssize_t queued_bytes = 0
         cdef int count = 0
         while request is not NULL and (is_kind(request, HANDLER) or is_kind(request, SCRIPT)):
-            count, queued_bytes = count + 1, queued_bytes + _queued_bytes(request)
+            count += 1
+            queued_bytes += _queued_bytes(request)
             request = self._read(ahead)
         if request is NULL or queued_bytes > self._config.client_query_buffer_limit:
             return False
@@ -202,7 +206,8 @@ cdef class NativeTransactions:
         cdef Py_ssize_t remainder = exec_.reply_bytes % max(sharing, 1)
         for index in range(count):  # the commands with keys share the size of the reply
             if _is_metered(queued + index):
-                queued[index].reply_bytes, remainder = exec_.reply_bytes // sharing + remainder, 0
+                queued[index].reply_bytes = exec_.reply_bytes // sharing + remainder
+                remainder = 0
                 dispatcher.timing.meter_call(dispatcher.call.db, queued + index, queued[index].nanoseconds)
         dispatcher.serve_blocked()
 

@@ -49,16 +49,24 @@ cdef class Waiters:
     def __cinit__(
         self, runner, NativeCall call, Commands commands, Checks checks, Timing timing, Writes writes
     ):
-        self._runner, self._checks, self._on_keys = runner, checks, <BlockedOnKeys?>runner.blocked_on_keys
-        self._call, self._commands, self._timing, self._writes = call, commands, timing, writes
-        self._retry_in_python, self._retry_compiled = runner.retry, self._retry
+        self._runner = runner
+        self._checks = checks
+        self._on_keys = <BlockedOnKeys?>runner.blocked_on_keys
+        self._call = call
+        self._commands = commands
+        self._timing = timing
+        self._writes = writes
+        self._retry_in_python = runner.retry
+        self._retry_compiled = self._retry
 
     def __dealloc__(self):
         release(&self._arguments)
 
     cdef bint block(self, session, const Request* request) except -1:
         """Block the client whose handler has set `call.wait`."""
-        wait, again, argv = self._call.wait, self._call.again, arguments_of(request.argv, request.argc)
+        wait = self._call.wait
+        again = self._call.again
+        argv = arguments_of(request.argv, request.argc)
         self._call.wait = self._call.again = None
         store(session, LAST_ENTRY, (<Command>request.command).entry)
         self._on_keys.has_left_work = False
@@ -91,7 +99,10 @@ cdef class Waiters:
         cdef int resp = call.resp
         call.resp = load(session, RESP)
         has_finished = self._run(session, &request)
-        call.reply.size, call.resp, call.wait, call.again = replied, resp, None, None
+        call.reply.size = replied
+        call.resp = resp
+        call.wait = None
+        call.again = None
         call.publish()
         return has_finished
 
@@ -113,7 +124,9 @@ cdef class Waiters:
         command = self._commands.find(slices[0])
         if command is None or command.run is NULL or command.kind != HANDLER:
             return False
-        request.command, request.argv, request.argc = <void*>command, slices, len(argv)
+        request.command = <void*>command
+        request.argv = slices
+        request.argc = len(argv)
         request.slot = slot_of(slice_of(<bytes?>load(load(blocked, WAIT), KEYS)[0]))
         request.encoded = Slice(NULL, 0)
         return command.is_write or load(blocked, AGAIN) is not None
@@ -147,7 +160,8 @@ cdef class Waiters:
         cdef Command command = <Command>request.command
         cdef Py_ssize_t replied = call.reply.size
         cdef int64_t changes = call.changes, began_ns = self._timing.now_ns()
-        call.can_wait, call.may_attach = True, False
+        call.can_wait = True
+        call.may_attach = False
         try:
             if not call_handler(call, request, &self._on_keys.has_left_work):
                 return None
@@ -158,7 +172,8 @@ cdef class Waiters:
         if call.changes != changes and call.is_propagating:
             self._writes.record(call, request, session, True)
             self._writes.finish(session, command)
-        request.nanoseconds, request.reply_bytes = self._timing.now_ns() - began_ns, call.reply.size - replied
+        request.nanoseconds = self._timing.now_ns() - began_ns
+        request.reply_bytes = call.reply.size - replied
         store(command.entry, NANOSECONDS, load(command.entry, NANOSECONDS) + request.nanoseconds)
         if call.wait is None:
             self._reply(session, request)

@@ -17,12 +17,15 @@ cdef bytes MULTI = stream.MULTI, EXEC = stream.EXEC
 @cython.final
 cdef class Writes:
     def __cinit__(self, propagation):
-        self.propagation, self.buffer = propagation, propagation.writes
-        self._unit, self._writers = propagation.unit, propagation.writers
+        self.propagation = propagation
+        self.buffer = propagation.writes
+        self._unit = propagation.unit
+        self._writers = propagation.writers
 
     cdef int select(self, database) except -1:
         """Set the database of the next writes. The finished ones must have been sent."""
-        self.propagation.database, self._route = database, (database, EVERYWHERE, None)
+        self._route = (database, EVERYWHERE, None)
+        self.propagation.database = database
         self.is_exporting = self.propagation.export is not None
 
     cdef int record(self, NativeCall call, const Request* request, session, bint is_outermost) except -1:
