@@ -72,7 +72,9 @@ class FullSyncSender:
 
         A filtered snapshot is always diskless: in the RDB file, it would pass for the whole dataset.
         """
-        if replica.knows_end_mark and (self._context.config.repl_diskless_sync or self._has_disk_fault):
+        if not replica.knows_end_mark:  # it needs the size in advance, which only a file has
+            return True
+        if self._context.config.repl_diskless_sync or self._has_disk_fault:
             return False
         return replica.wants_everything and self._can_read_file(replica)
 

@@ -268,10 +268,12 @@ async def test_flushall_aborts_a_save_for_replicas(tmp_path: Path, nursery: trio
     assert not primary.file.exists()
 
 
+@pytest.mark.parametrize("expiry_format", ["redis", "valkey"])
 async def test_a_replica_without_eof_capability_gets_the_unfiltered_file(
-    tmp_path: Path, nursery: trio.Nursery
+    tmp_path: Path, nursery: trio.Nursery, expiry_format: str
 ) -> None:
-    primary = Primary(tmp_path, nursery, repl_diskless_sync=True)
+    primary = Primary(tmp_path, nursery, repl_diskless_sync=True, rdb_field_expiry_format=expiry_format)
+    primary.write("HSETEX", "hash", "EX", "1000", "FIELDS", "1", "field", "value")
     old = primary.world.client("127.0.0.1:7001")
     old("REPLCONF", "rdb-filter-only", "functions")
     assert old("SYNC") == "ERR Filtered replica requires EOF capability"
