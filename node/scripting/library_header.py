@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from contextlib import suppress
 from string import ascii_letters, digits
 
 from shoal.node.resp.inline import UnbalancedQuotes, split_words
@@ -44,6 +45,8 @@ def split_header(code: bytes) -> tuple[bytes, bytes]:
 
 def declared_name(code: bytes) -> bytes:
     """Return a library's name even if `split_header` refuses its header, as for another engine."""
+    with suppress(CommandError):
+        return split_header(code)[0]
     header = code.partition(b"\n")[0]
     found = re.search(rb"(?i)name=[\"']?(\w+)", header)
     return found[1] if found else b""

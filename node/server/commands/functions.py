@@ -116,7 +116,7 @@ def function_load(session: ServerSession, *args: bytes) -> Reply:
         return shared.change(session, partial(shared.libraries.load, code, replace=bool(options)))
     if session.is_replay and session.server.gates.loading:
         return session.server.scripts.functions.load_from_aof(code, replace=bool(options))
-    return session.server.scripts.functions.load(code, replace=bool(options), is_replay=session.is_replay)
+    return session.server.scripts.functions.load(code, replace=bool(options), is_new=not session.is_replay)
 
 
 @command(

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from dataclasses import field
+from hashlib import sha1
 from typing import TYPE_CHECKING
 
 from shoal.cluster.effects import Level
@@ -104,20 +105,18 @@ class Functions:
 
     # --- changing them -----------------------------------------------------------------------------
 
-    def load(self, code: bytes, *, replace: bool, is_replay: bool) -> bytes:
+    def load(self, code: bytes, *, replace: bool, is_new: bool) -> bytes:
         """Add a library and return its name. An error changes nothing."""
-        self._store(self.with_loaded(code, replace=replace, is_replay=is_replay))
+        self._store(self.with_loaded(code, replace=replace, is_new=is_new))
         return split_header(code)[0]
 
     def load_from_aof(self, code: bytes, *, replace: bool) -> bytes:
         """Like `load`, but keep a library that fails as broken, because a rewrite saves broken ones too."""
-        try:
-            return self.load(code, replace=replace, is_replay=True)
-        except CommandError as error:
-            if error.is_conflict:
-                raise
-            library = self._report_broken(code, error)
-        self._store({**self.libraries, library.name: library})
+        others = dict(self.libraries)
+        if replace:
+            others.pop(declared_name(code), None)
+        library = self._compile_saved(code, others)
+        self._store({**others, library.name: library})
         return library.name
 
     def delete(self, *names: bytes) -> None:
@@ -134,14 +133,13 @@ class Functions:
 
     # --- the libraries after a change, or its error -------------------------------------------------
 
-    def with_loaded(self, code: bytes, *, replace: bool, is_replay: bool = False) -> dict[bytes, Library]:
+    def with_loaded(self, code: bytes, *, replace: bool, is_new: bool = True) -> dict[bytes, Library]:
         """Return the libraries as they would be after FUNCTION LOAD. Raises CommandError."""
         name, _ = split_header(code)
-        libraries = self.libraries
-        if name in libraries and not replace:
-            raise CommandError(b"ERR Library '" + name + b"' already exists", is_conflict=True)
-        others = {known: library for known, library in libraries.items() if known != name}
-        return {**others, name: self._compile(code, others, is_replay=is_replay)}
+        others = dict(self.libraries)
+        if replace:
+            others.pop(name, None)
+        return {**others, name: self._compile(code, others, is_new=is_new)}
 
     def without(self, *names: bytes) -> dict[bytes, Library]:
         """Return the libraries as they would be after deleting these.
@@ -162,7 +160,7 @@ class Functions:
             if name in libraries and not replace:
                 raise CommandError(b"ERR Library " + name + b" already exists", is_conflict=True)
             libraries.pop(name, None)
-            libraries[name] = self._compile(code, libraries, is_replay=True)
+            libraries[name] = self._compile(code, libraries, is_new=False)
         return libraries
 
     def _store(self, libraries: dict[bytes, Library]) -> None:
@@ -184,30 +182,35 @@ class Functions:
     # --- compiling ---------------------------------------------------------------------------------
 
     def _recompile(self) -> None:
-        """Compile the sources that a snapshot brought. One that fails is logged, and kept as broken."""
+        """Compile the sources that a snapshot brought."""
         self.interpreter.discard()
         libraries: dict[bytes, Library] = {}
         for code in self._keyspace.functions:
-            try:
-                library = self._compile(code, libraries, is_replay=True)
-            except CommandError as error:
-                library = self._report_broken(code, error)
+            library = self._compile_saved(code, libraries)
             libraries[library.name] = library
         self._index(libraries)
 
-    def _report_broken(self, code: bytes, error: CommandError) -> Library:
-        """Log why this code has failed to compile, and return a broken library that keeps it."""
-        library = Library(declared_name(code), code, is_broken=True)
-        text = f"The library {library.name!r} cannot be loaded, and has no functions: {error}"
-        self._context.log(Level.WARNING, text)
-        return library
+    def _compile_saved(self, code: bytes, others: dict[bytes, Library]) -> Library:
+        """Compile a library from a file. If that fails, log why, and return a broken one with its code."""
+        for other in others.values():
+            if other.code == code:  # a file may repeat a library
+                return other
+        try:
+            return self._compile(code, others, is_new=False)
+        except CommandError as error:
+            name = _name_for_broken(code, others)
+            text = f"The library {name!r} cannot be loaded, and has no functions: {error}"
+            self._context.log(Level.WARNING, text)
+            return Library(name, code, is_broken=True)
 
-    def _compile(self, code: bytes, others: dict[bytes, Library], *, is_replay: bool) -> Library:
-        """Run a library's code; the functions it registers must have names that no other library uses.
+    def _compile(self, code: bytes, others: dict[bytes, Library], *, is_new: bool) -> Library:
+        """Run a library's code. Raises CommandError, also if `others` use its name or that of a function.
 
-        With `is_replay`, the code is not new: it comes from a file, a dump, the primary or the shared state.
+        Code `is_new` unless it comes from a file, a dump, the primary or the shared state.
         """
         name, source = split_header(code)
+        if name in others:
+            raise CommandError(b"ERR Library '" + name + b"' already exists", is_conflict=True)
         library = Library(name, code)
         try:
             interpreter = self.interpreter.get()
@@ -225,7 +228,7 @@ class Functions:
             library.functions[registered.name] = self._function(registered)
             return None
 
-        limit_ns = RELOAD_LIMIT_NS if is_replay else LOAD_LIMIT_NS
+        limit_ns = LOAD_LIMIT_NS if is_new else RELOAD_LIMIT_NS
         self._api.load_deadline_ns = self._context.clock_ns() + limit_ns
         try:
             found = interpreter.load_library(source, NAME_OF_LIBRARIES, accept)
@@ -256,3 +259,11 @@ class Functions:
             flag_names=tuple(registered.flags),
             description=registered.description,
         )
+
+
+def _name_for_broken(code: bytes, others: dict[bytes, Library]) -> bytes:
+    """Return the name that a library declares. If it has none or that is taken, add a hash of its code."""
+    name = declared_name(code)
+    if name and name not in others:
+        return name
+    return name + b"_" + sha1(code, usedforsecurity=False).hexdigest()[:8].encode()

@@ -16,6 +16,12 @@ REGISTER = b"redis.register_function('f', function() return 7 end)"
 SLOW = b"#!lua name=slow\nfor i = 1, 300000 do end " + REGISTER
 OTHER = b"#!lua name=other\nredis.register_function('g', function() return 8 end)"
 STALL_US = 600_000
+CLASHING = {
+    "no names": (b"first", b"second"),
+    "one library name": (b"#!lua name=one\n" + REGISTER, b"#!lua name=one\n-- edited\n" + REGISTER),
+    "one name in two engines": (b"#!js name=one\n", b"#!lua name=one\n" + REGISTER),
+    "one function name": (b"#!lua name=one\n" + REGISTER, b"#!lua name=two\n" + REGISTER),
+}
 
 
 def test_only_a_new_library_is_refused_after_half_a_second() -> None:
@@ -67,17 +73,42 @@ def test_a_saved_library_that_fails_stays_until_it_is_deleted(code: bytes) -> No
     assert world.server.keyspace.functions == (OTHER,)
 
 
-@pytest.mark.parametrize("code", [b"#!lua name=bad\nerror('no')", b"#!js name=bad\n"])
+@pytest.mark.parametrize("codes", CLASHING.values(), ids=CLASHING)
+def test_saved_libraries_without_names_of_their_own_all_stay(codes: tuple[bytes, ...]) -> None:
+    world = World()
+    ask = world.client()
+    world.server.keyspace.functions = codes
+    assert ask("FUNCTION", "LOAD", OTHER) == "other"
+    assert world.server.keyspace.functions == (*codes, OTHER)
+    names = [library[1] for library in ask("FUNCTION", "LIST")]
+    assert ask("FUNCTION", "DELETE", names[1]) == "OK"
+    assert world.server.keyspace.functions == (codes[0], OTHER)
+
+
+def test_an_aof_may_repeat_a_library_and_replaces_only_the_one_that_it_names() -> None:
+    world = World()
+    functions = world.server.scripts.functions
+    quoted = b'#!lua name=other"s"\n' + REGISTER
+    for code, replace in ((OTHER, False), (OTHER, False), (quoted, True)):
+        functions.load_from_aof(code, replace=replace)
+    assert world.server.keyspace.functions == (OTHER, quoted)
+
+
+@pytest.mark.parametrize(
+    "codes",
+    [(b"#!lua name=bad\nerror('no')",), (b"#!js name=bad\n",), *CLASHING.values()],
+    ids=["raises", "another engine", *CLASHING],
+)
 async def test_a_library_that_fails_survives_a_rewrite_without_a_preamble(
-    tmp_path: Path, code: bytes
+    tmp_path: Path, codes: tuple[bytes, ...]
 ) -> None:
     node = AofNode(tmp_path, aof_use_rdb_preamble=False)
     node.start()
-    node.server.keyspace.functions = (code, OTHER)
+    node.server.keyspace.functions = (*codes, OTHER)
     async with trio.open_nursery() as nursery:
         node.append_only.run_with(nursery.start_soon)
         node.run("BGREWRITEAOF")
         await node.rewrite_done()
     restarted = loaded(tmp_path)
-    assert restarted.server.keyspace.functions == (code, OTHER)
+    assert restarted.server.keyspace.functions == (*codes, OTHER)
     assert restarted.run("FCALL", "g", 0) == 8
