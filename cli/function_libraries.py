@@ -6,6 +6,7 @@ from shoal.cli.console.output import Printer, text_of
 from shoal.cli.console.wording import count
 from shoal.cli.errors import ReplyError
 from shoal.cli.network.client import Client
+from shoal.cli.settings.libraries import send_library
 from shoal.cli.settings.reading import read_libraries, reason_of
 from shoal.cli.topology.discovery import Cluster
 
@@ -55,5 +56,5 @@ async def load_library(
         return True
     for target in targets:
         if present[target] != code:  # with shared state, it may have arrived since
-            await target.call("FUNCTION", "LOAD", "REPLACE", code)
+            await send_library(target, code, replace=True)
     return True

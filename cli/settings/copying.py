@@ -15,7 +15,6 @@ import trio
 from shoal.cli.console.output import Printer, text_of
 from shoal.cli.errors import ReplyError
 from shoal.cli.network.client import Client, Command, Credentials, connected
-from shoal.cli.network.replies import Reply
 from shoal.cli.settings.differences import Comparison
 from shoal.cli.settings.directives import (
     Directives,
@@ -26,6 +25,7 @@ from shoal.cli.settings.directives import (
     meaning,
     shown,
 )
+from shoal.cli.settings.libraries import send_library
 from shoal.cli.settings.reading import Settings, reason_of
 from shoal.cli.settings.users import DEFAULT, Catalog, User
 from shoal.cli.tasks import POLL_SECONDS
@@ -67,29 +67,38 @@ class Copier:
         """
         if self.model.functions is None:
             await self._restore_functions(member)
+        for name in self.model.broken_libraries:
+            self.printer.warning(
+                f"The function library {text_of(name)} was not copied, because it has failed to load on "
+                f"{self.model.address}. Replace or delete it there."
+            )
         for name, code in (self.model.functions or {}).items():
             if code == (self.own.functions or {}).get(name):
                 continue
-            (reply,) = await self.link.call_many([("FUNCTION", "LOAD", code)])
-            if isinstance(reply, ReplyError) and reply.code == "NOPERM":
+            try:
+                await send_library(self.link, code, replace=False)
+            except ReplyError as error:
+                if error.code != "NOPERM":
+                    raise self._not_taken(error) from None
                 await self._restore_functions(member)
                 return
-            self._require_taken(reply)
             self.printer.line(f"   function library {text_of(name)}: loaded")
 
     async def _restore_functions(self, member: Client) -> None:
         """Copy all function libraries with FUNCTION DUMP and RESTORE, or warn."""
         (dump,) = await member.call_many([("FUNCTION", "DUMP")])
         if isinstance(dump, bytes):
-            self._require_taken(*await self.link.call_many([("FUNCTION", "RESTORE", dump)]))
+            (reply,) = await self.link.call_many([("FUNCTION", "RESTORE", dump)])
+            if isinstance(reply, ReplyError):
+                raise self._not_taken(reply)
             self.printer.line("   function libraries: restored")
         else:
             self._warn_not_copied("functions", f"{member.address} refuses FUNCTION DUMP ({reason_of(dump)})")
 
-    def _require_taken(self, reply: Reply) -> None:
-        if isinstance(reply, ReplyError):
-            remedy = "allow FUNCTION LIST and LOAD" if reply.code == "NOPERM" else "FUNCTION FLUSH it"
-            raise ReplyError(f"{self.own.address} does not take the cluster's functions ({reply}); {remedy}")
+    def _not_taken(self, refusal: ReplyError) -> ReplyError:
+        """Return the error for libraries that the new node has refused, with a remedy."""
+        remedy = "allow FUNCTION LIST and LOAD" if refusal.code == "NOPERM" else "FUNCTION FLUSH it"
+        return ReplyError(f"{self.own.address} does not take the cluster's functions ({refusal}); {remedy}")
 
     async def copy_directives(self, *, is_witness: bool) -> None:
         """Set the model's directives on the new node, except those that an operator has chosen there."""

@@ -31,7 +31,7 @@ class Settings:
     address: Address
     users: Mapping[bytes, User] | None = field(default=None, repr=False)
     functions: Mapping[bytes, bytes] | None = None
-    """The code of each library that has functions. One that has failed to load cannot be copied."""
+    """The code of each library that has functions."""
     directives: Directives | None = field(default=None, repr=False)
     refusals: Mapping[str, str] = field(default_factory=dict)
     """Why it does not tell, by the name of the field."""
@@ -39,9 +39,20 @@ class Settings:
     """The release of PyStemmer."""
     has_indexes: bool = False
     has_config_file: bool = False
+    broken_libraries: Sequence[bytes] = ()
+    """The names of the libraries that have failed to load. No node would take them."""
 
     def value(self, directive: str) -> bytes:
         return (self.directives or {}).get(directive, b"")
+
+
+@dataclass(frozen=True, slots=True)
+class _Library:
+    """One entry of FUNCTION LIST WITHCODE."""
+
+    name: bytes
+    code: bytes
+    has_functions: bool
 
 
 async def read_settings(link: Client) -> Settings:
@@ -50,10 +61,11 @@ async def read_settings(link: Client) -> Settings:
     )
     search = parse_info_reply(info)
     users, functions, directives = (each if isinstance(each, list) else None for each in replies)
+    libraries = _libraries(functions)
     return Settings(
         link.address,
         None if users is None else {user.name: user for user in map(User.parse, _strings(users))},
-        None if functions is None else dict(map(_library, filter(_has_functions, functions))),
+        None if functions is None else {each.name: each.code for each in libraries if each.has_functions},
         None if directives is None else {text_of(name): value for name, value in _pairs(directives).items()},
         {
             subject: f"{link.address} refuses {' '.join(command[:2])} ({reason_of(reply)})"
@@ -63,13 +75,14 @@ async def read_settings(link: Client) -> Settings:
         search.get("search_stemmer_version"),
         search.get("search_number_of_indexes", "0") != "0",
         bool(parse_info_reply(server).get("config_file")),
+        [each.name for each in libraries if not each.has_functions],
     )
 
 
 async def read_libraries(link: Client, *selection: str | bytes) -> dict[bytes, bytes]:
     """The code of each function library. Raises ReplyError."""
     reply = await link.call(*_QUESTIONS["functions"], *selection)
-    return dict(map(_library, reply if isinstance(reply, list) else ()))
+    return {each.name: each.code for each in _libraries(reply)}
 
 
 async def read_all(links: Mapping[str, Client]) -> dict[str, Settings]:
@@ -121,14 +134,14 @@ def _pairs(items: Sequence[Reply]) -> dict[bytes, bytes]:
     return {name: value for name, value in pairs if isinstance(name, bytes) and isinstance(value, bytes)}
 
 
-def _has_functions(library: Reply) -> bool:
-    """Whether an entry of FUNCTION LIST names a function."""
-    match library:
-        case [b"library_name", _, b"engine", _, b"functions", [], *_]:
-            return False
-    return True
+def _libraries(reply: Reply) -> list[_Library]:
+    """Parse the reply to FUNCTION LIST WITHCODE."""
+    entries = reply if isinstance(reply, list) else []
+    return [_library(entry) for entry in entries if isinstance(entry, list)]
 
 
-def _library(reply: Reply) -> tuple[bytes, bytes]:
-    fields = _pairs(reply if isinstance(reply, list) else ())
-    return fields.get(b"library_name", b""), fields.get(b"library_code", b"")
+def _library(entry: Sequence[Reply]) -> _Library:
+    texts = _pairs(entry)
+    fields = zip(entry[::2], entry[1::2], strict=False)
+    has_functions = (b"functions", []) not in fields
+    return _Library(texts.get(b"library_name", b""), texts.get(b"library_code", b""), has_functions)

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from shoal.node.persistence.functions_payload import dump_functions
 from shoal.node.persistence.rdb_format import FUNCTION2
 from shoal.node.persistence.rdb_primitives import encode_string
 from tests.cli.conftest import SHOAL_SERVER, Nodes, ask, client, eventually, shoal
@@ -106,8 +107,17 @@ def test_a_library_that_has_failed_to_load_does_not_keep_a_new_primary_out(nodes
     file_of(nodes, seed).with_name("dump.rdb").write_bytes(b"REDIS0011" + broken + b"\xff" + bytes(8))
     ask(seed, "DEBUG", "RELOAD", "NOSAVE")
     ask(seed, "FUNCTION LOAD", LIBRARY)
-    succeeds("add-node", new, seed)
+    assert "The function library broken was not copied" in succeeds("add-node", new, seed)
     assert [len(ask(address, "FUNCTION LIST")) for address in (seed, new)] == [2, 1]
+
+
+@only_shoal
+def test_a_library_that_is_too_slow_for_function_load_reaches_a_new_primary(nodes):
+    seed, (new,) = one_shard(nodes), nodes.start(1)
+    slow = LIBRARY + " for i = 1, 1.5e8 do end"
+    ask(seed, "FUNCTION RESTORE", dump_functions([slow.encode()]))
+    succeeds("add-node", new, seed)
+    assert ask(new, "FCALL", "f", 0) == 1
 
 
 @only_shoal
