@@ -241,7 +241,7 @@ class CommandRunner:
         if session.takes_replies:
             size = self.replies.send(session, entry, argv, reply)
             if self._metered:
-                self.timer.meter.count(self._metered, 0, size)
+                self.timer.meter.count(self._metered, size)
             # The messages that the command has published to its own client follow its reply.
             if self._pubsub.held:
                 self._pubsub.send_held()

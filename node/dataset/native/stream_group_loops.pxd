@@ -43,7 +43,7 @@ cdef class PendingLists:
     cdef public object last_id, entries_read, _serial
     cdef public SortedChunks pending, _by_delivery
     cdef public ConsumerLookup consumers
-    cdef public bint is_read_by_delivery, has_released
+    cdef public bint is_read_by_delivery
     cdef public Py_ssize_t memory_bytes, released
     cdef public Tally tally
 

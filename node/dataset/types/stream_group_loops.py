@@ -124,7 +124,6 @@ class PendingLists:
         "_serial",
         "consumers",
         "entries_read",
-        "has_released",
         "is_read_by_delivery",
         "last_id",
         "memory_bytes",
@@ -146,8 +145,6 @@ class PendingLists:
         """Counts the deliveries since then, to order those of one millisecond. It is kept shifted."""
         self.released = 0
         """How many pending entries have no consumer."""
-        self.has_released = False
-        """Whether there ever was one."""
         self.memory_bytes = GROUP_BYTES
         self.tally = Tally()
 
@@ -176,7 +173,6 @@ class PendingLists:
         """Make an entry pending for no consumer, after those released before. A new one has no delivery."""
         old = self.pending.get(entry_id)
         self._serial += 1 << SERIAL_SHIFT
-        self.has_released = True
         order = (RELEASED_MS << TIME_SHIFT) + self._serial + entry_id
         return self._put(entry_id, old, PendingEntry(_NOBODY, 0, 0 if old is None else old.deliveries, order))
 

@@ -123,7 +123,6 @@ class ConsumerGroup(PendingLists):
         other.is_read_by_delivery = self.is_read_by_delivery
         other.consumers = self.consumers.copy()
         other.released = self.released
-        other.has_released = self.has_released
         other.memory_bytes = self.memory_bytes
         return other
 

@@ -52,8 +52,8 @@ class Meter:
         probability = self._rates.probability
         self._key_sampler = Sampler(self._rng, 1 / probability) if probability else None
 
-    def count(self, calls: list[MeteredCall], shared_ns: int, shared_bytes: int) -> None:
-        """Count and remove calls. They get equal parts of the time or the reply that they share.
+    def count(self, calls: list[MeteredCall], shared_bytes: int) -> None:
+        """Count and remove calls. They get equal parts of the reply that they share.
 
         Several calls share a reply in a transaction. A sampler's `gap` is the number of calls that it still
         skips, so a negative one means that it picks some of these.
@@ -62,7 +62,7 @@ class Meter:
         if self._slots is not None:
             self._slot_sampler.gap -= count
             if self._slot_sampler.gap < 0:
-                self._count_slots(self._slots, calls, shared_ns // count, shared_bytes)
+                self._count_slots(self._slots, calls, shared_bytes)
         if self._key_sampler is not None:
             self._key_sampler.gap -= count
             if self._key_sampler.gap < 0:
@@ -72,13 +72,10 @@ class Meter:
             for call, weight in self.profile.sampler.pick(calls):
                 database, entry, argv, _, nanoseconds, reply_bytes, is_resumed = call
                 size = reply_bytes + _part(shared_bytes, calls, call) + _request_bytes(argv, is_resumed)
-                nanoseconds += shared_ns // count
                 self.profile.add(database, named_keys(entry, argv), weight * nanoseconds, weight * size)
         calls.clear()
 
-    def _count_slots(
-        self, slots: SlotCounters, calls: list[MeteredCall], each_ns: int, shared_bytes: int
-    ) -> None:
+    def _count_slots(self, slots: SlotCounters, calls: list[MeteredCall], shared_bytes: int) -> None:
         """Charge the sampled calls to their slots.
 
         Each is scaled by the number of calls that it stands for.
@@ -89,7 +86,7 @@ class Meter:
             if (slot := entry.slot(argv) if known_slot is None else known_slot) < SLOT_COUNT:
                 bytes_in = _request_bytes(argv, is_resumed)
                 bytes_out = reply_bytes + _part(shared_bytes, calls, call)
-                slots.add(slot, weight * (nanoseconds + each_ns), weight * bytes_in, weight * bytes_out)
+                slots.add(slot, weight * nanoseconds, weight * bytes_in, weight * bytes_out)
 
     def _count_accesses(self, sampler: Sampler, calls: list[MeteredCall]) -> None:
         """Pass the keys of the sampled calls to the key rates. A resumed call has been counted already."""

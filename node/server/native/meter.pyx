@@ -59,9 +59,9 @@ cdef class Meter:
         self.profile = profile
         self.is_on = counters is not None or self._threshold > 0 or profile is not None
 
-    def count(self, list calls not None, int64_t shared_ns, int64_t shared_bytes):
+    def count(self, list calls not None, int64_t shared_bytes):
         cdef int64_t nanoseconds, reply_bytes, count = max(len(calls), 1)
-        cdef int64_t each_ns = shared_ns // count, each_bytes = shared_bytes // count
+        cdef int64_t each_bytes = shared_bytes // count
         cdef int64_t remainder = shared_bytes % count
         cdef size_t slot
         cdef Usage usage
@@ -70,7 +70,7 @@ cdef class Meter:
         cdef int waiting = 0
         for db, entry, arguments, known_slot, nanoseconds, reply_bytes, is_resumed in calls:
             argv = arguments if type(arguments) is list else list(arguments)
-            usage = Usage(nanoseconds + each_ns, 0, reply_bytes + each_bytes + remainder, 0)
+            usage = Usage(nanoseconds, 0, reply_bytes + each_bytes + remainder, 0)
             remainder = 0
             if not is_resumed:
                 usage.bytes_in = _request_bytes(argv)
