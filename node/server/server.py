@@ -363,7 +363,7 @@ class Server:
         if steady_ms != keyspace.steady_ms:  # keys accessed in the same millisecond share one int object
             keyspace.steady_ms = steady_ms
         self.statistics.turns += 1
-        if self.input.busy:  # the clients not to read in the last turn; `run_left_over` lists them anew
+        if self.input.busy:  # the clients not to read in the last turn; `run_left_over` lists them again
             self.input.busy = set()
         return self.jobs.run_due(steady_ms)
 
