@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from contextlib import suppress
+from hashlib import sha256
 from string import ascii_letters, digits
 
 from shoal.node.resp.inline import UnbalancedQuotes, split_words
@@ -44,12 +45,15 @@ def split_header(code: bytes) -> tuple[bytes, bytes]:
 
 
 def declared_name(code: bytes) -> bytes:
-    """Return a library's name even if `split_header` refuses its header, as for another engine."""
+    """Return a library's name even if `split_header` refuses its header, as for another engine.
+
+    Code without a name gets one from its hash, so that each library has its own.
+    """
     with suppress(CommandError):
         return split_header(code)[0]
     header = code.partition(b"\n")[0]
     found = re.search(rb"(?i)name=[\"']?(\w+)", header)
-    return found[1] if found else b""
+    return found[1] if found else b"unnamed_" + sha256(code).hexdigest()[:8].encode()
 
 
 def is_name(name: bytes) -> bool:

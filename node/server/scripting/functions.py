@@ -6,13 +6,16 @@ sources need not know about Lua: the libraries are recompiled on their next use.
 A node that cannot import Lua keeps each library uncompiled, with its source and no functions. So it still
 saves, replicates and deletes what a file, its primary or the shared state has brought. It keeps a
 saved library that fails to compile in the same way.
+
+The libraries must depend only on the tuple of sources, and not on earlier commands. Otherwise a replica or a
+restart would run other functions. So a saved library whose name or function is taken is left out: if it
+stayed, it would come to life there once its rival was deleted.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable
 from dataclasses import field
-from hashlib import sha1
 from typing import TYPE_CHECKING
 
 from shoal.cluster.effects import Level
@@ -164,7 +167,11 @@ class Functions:
         return libraries
 
     def _store(self, libraries: dict[bytes, Library]) -> None:
-        """Make these the server's libraries, and put their sources in the keyspace."""
+        """Make these the server's libraries, and put their sources in the keyspace.
+
+        Broken ones go last. If one compiles after an upgrade, it cannot take the functions of a substitute.
+        """
+        libraries = dict(sorted(libraries.items(), key=lambda item: item[1].is_broken))
         self._keyspace.functions = tuple(library.code for library in libraries.values())
         self._keyspace.changes += 1  # so that the command is propagated, and counts for the save points
         self._index(libraries)
@@ -182,23 +189,29 @@ class Functions:
     # --- compiling ---------------------------------------------------------------------------------
 
     def _recompile(self) -> None:
-        """Compile the sources that a snapshot brought."""
+        """Compile the sources that a snapshot brought. In a clash of names, the first one wins."""
         self.interpreter.discard()
         libraries: dict[bytes, Library] = {}
         for code in self._keyspace.functions:
-            library = self._compile_saved(code, libraries)
-            libraries[library.name] = library
+            try:
+                library = self._compile_saved(code, libraries)
+            except CommandError as clash:
+                self._context.log(Level.WARNING, f"The library {declared_name(code)!r} is left out: {clash}")
+            else:
+                libraries[library.name] = library
         self._index(libraries)
 
     def _compile_saved(self, code: bytes, others: dict[bytes, Library]) -> Library:
-        """Compile a library from a file. If that fails, log why, and return a broken one with its code."""
-        for other in others.values():
-            if other.code == code:  # a file may repeat a library
-                return other
+        """Compile a library from a file. If that fails, log why, and return a broken one with its code.
+
+        Raises CommandError if `others` use its name or that of a function.
+        """
         try:
             return self._compile(code, others, is_new=False)
         except CommandError as error:
-            name = _name_for_broken(code, others)
+            name = declared_name(code)
+            if error.is_conflict or name in others:
+                raise CommandError(error.text, is_conflict=True) from None
             text = f"The library {name!r} cannot be loaded, and has no functions: {error}"
             self._context.log(Level.WARNING, text)
             return Library(name, code, is_broken=True)
@@ -259,11 +272,3 @@ class Functions:
             flag_names=tuple(registered.flags),
             description=registered.description,
         )
-
-
-def _name_for_broken(code: bytes, others: dict[bytes, Library]) -> bytes:
-    """Return the name that a library declares. If it has none or that is taken, add a hash of its code."""
-    name = declared_name(code)
-    if name and name not in others:
-        return name
-    return name + b"_" + sha1(code, usedforsecurity=False).hexdigest()[:8].encode()

@@ -128,7 +128,7 @@ class SharedLibraries:
         self._delete(
             [name for name in present if name in self.entries and present[name].code != wanted.get(name)]
         )
-        # A broken library is tried again, because it may only have lost a function name to another one.
+        # A broken library is tried again, because it may only have timed out.
         working = {name for name, each in self._functions.libraries.items() if not each.is_broken}
         missing = [code for name, code in wanted.items() if name not in working]
         error = self._load(missing)

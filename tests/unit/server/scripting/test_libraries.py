@@ -16,10 +16,10 @@ REGISTER = b"redis.register_function('f', function() return 7 end)"
 SLOW = b"#!lua name=slow\nfor i = 1, 300000 do end " + REGISTER
 OTHER = b"#!lua name=other\nredis.register_function('g', function() return 8 end)"
 STALL_US = 600_000
+NAMELESS = (b"first", b"second")
 CLASHING = {
-    "no names": (b"first", b"second"),
     "one library name": (b"#!lua name=one\n" + REGISTER, b"#!lua name=one\n-- edited\n" + REGISTER),
-    "one name in two engines": (b"#!js name=one\n", b"#!lua name=one\n" + REGISTER),
+    "one name in two engines": (b"#!lua name=one\n" + REGISTER, b"#!js name=one\n"),
     "one function name": (b"#!lua name=one\n" + REGISTER, b"#!lua name=two\n" + REGISTER),
 }
 
@@ -65,7 +65,7 @@ def test_a_saved_library_that_fails_stays_until_it_is_deleted(code: bytes) -> No
     assert ask("FCALL", "f", 0) == "ERR Function not found"
     world.timer.step_us = 0
     assert ask("FUNCTION", "LOAD", OTHER) == "other"
-    assert world.server.keyspace.functions == (code, OTHER)
+    assert world.server.keyspace.functions == (OTHER, code)
     assert ask("FUNCTION", "LIST", "LIBRARYNAME", "bad") == [
         ["library_name", "bad", "engine", "LUA", "functions", []]
     ]
@@ -74,30 +74,63 @@ def test_a_saved_library_that_fails_stays_until_it_is_deleted(code: bytes) -> No
 
 
 @pytest.mark.parametrize("codes", CLASHING.values(), ids=CLASHING)
-def test_saved_libraries_without_names_of_their_own_all_stay(codes: tuple[bytes, ...]) -> None:
+@pytest.mark.parametrize(
+    ("change", "reply"),
+    [
+        (("LOAD", "REPLACE", b"#!lua name=one\n" + REGISTER.replace(b"7", b"9")), 9),
+        (("DELETE", "one"), "ERR Function not found"),
+    ],
+    ids=["replace", "delete"],
+)
+def test_the_loser_of_a_clash_in_a_snapshot_does_not_undo_a_later_change(codes, change, reply) -> None:
     world = World()
     ask = world.client()
     world.server.keyspace.functions = codes
+    assert ask("FCALL", "f", 0) == 7
+    ask("FUNCTION", *change)
+    assert ask("FCALL", "f", 0) == reply
+    restarted = World()
+    restarted.server.keyspace.functions = world.server.keyspace.functions
+    assert restarted.client()("FCALL", "f", 0) == reply
+
+
+def test_a_library_that_compiles_after_a_restart_does_not_displace_its_substitute() -> None:
+    world = World()
+    ask = world.client()
+    world.server.keyspace.functions = (SLOW,)
+    world.timer.step_us = 100 * STALL_US
+    assert ask("FCALL", "f", 0) == "ERR Function not found"
+    world.timer.step_us = 0
+    assert ask("FUNCTION", "LOAD", OTHER.replace(b"'g'", b"'f'")) == "other"
+    restarted = World()
+    restarted.server.keyspace.functions = world.server.keyspace.functions
+    assert restarted.client()("FCALL", "f", 0) == 8
+
+
+def test_saved_libraries_without_names_all_stay() -> None:
+    world = World()
+    ask = world.client()
+    world.server.keyspace.functions = NAMELESS
     assert ask("FUNCTION", "LOAD", OTHER) == "other"
-    assert world.server.keyspace.functions == (*codes, OTHER)
+    assert world.server.keyspace.functions == (OTHER, *NAMELESS)
     names = [library[1] for library in ask("FUNCTION", "LIST")]
-    assert ask("FUNCTION", "DELETE", names[1]) == "OK"
-    assert world.server.keyspace.functions == (codes[0], OTHER)
+    assert ask("FUNCTION", "DELETE", names[2]) == "OK"
+    assert world.server.keyspace.functions == (OTHER, NAMELESS[0])
 
 
-def test_an_aof_may_repeat_a_library_and_replaces_only_the_one_that_it_names() -> None:
+def test_an_aof_replaces_only_the_library_that_it_names() -> None:
     world = World()
     functions = world.server.scripts.functions
     quoted = b'#!lua name=other"s"\n' + REGISTER
-    for code, replace in ((OTHER, False), (OTHER, False), (quoted, True)):
-        functions.load_from_aof(code, replace=replace)
+    functions.load_from_aof(OTHER, replace=False)
+    functions.load_from_aof(quoted, replace=True)
     assert world.server.keyspace.functions == (OTHER, quoted)
 
 
 @pytest.mark.parametrize(
     "codes",
-    [(b"#!lua name=bad\nerror('no')",), (b"#!js name=bad\n",), *CLASHING.values()],
-    ids=["raises", "another engine", *CLASHING],
+    [(b"#!lua name=bad\nerror('no')",), (b"#!js name=bad\n",), NAMELESS],
+    ids=["raises", "another engine", "no names"],
 )
 async def test_a_library_that_fails_survives_a_rewrite_without_a_preamble(
     tmp_path: Path, codes: tuple[bytes, ...]
@@ -110,5 +143,5 @@ async def test_a_library_that_fails_survives_a_rewrite_without_a_preamble(
         node.run("BGREWRITEAOF")
         await node.rewrite_done()
     restarted = loaded(tmp_path)
-    assert restarted.server.keyspace.functions == (*codes, OTHER)
+    assert restarted.server.keyspace.functions == (OTHER, *codes)
     assert restarted.run("FCALL", "g", 0) == 8
