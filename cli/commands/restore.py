@@ -17,7 +17,7 @@ from shoal.cli.backup_files import Snapshot, find_snapshots, has_later_commands,
 from shoal.cli.compaction_rules import CompactionRuleCopier, read_compaction_rules
 from shoal.cli.console.output import Printer, confirm, text_of
 from shoal.cli.console.wording import count
-from shoal.cli.errors import CliError
+from shoal.cli.errors import CliError, ReplyError
 from shoal.cli.file_checks import keys_in_doubt, read_header
 from shoal.cli.function_libraries import load_library
 from shoal.cli.migration.key_mover import MigrateOptions
@@ -25,7 +25,7 @@ from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import CALL_TIMEOUT, Client, Credentials
 from shoal.cli.restore_plan import Contents, Part, Plan, Rank, owned_slots, plan_restore
 from shoal.cli.search_indexes import IndexCopier, databases_with_definitions, read_definitions
-from shoal.cli.settings.reading import read_libraries
+from shoal.cli.settings.reading import read_libraries, reason_of
 from shoal.cli.snapshot_server import SnapshotServer, open_snapshot_server
 from shoal.cli.topology.databases import name_databases
 from shoal.cli.topology.discovery import Cluster
@@ -236,6 +236,8 @@ def _summarize(
                 f"{'Would keep' if dry_run else 'Kept'} {differing}, such as {some}; "
                 "run again with --replace to overwrite them"
             )
+    for name, reason in restorer.refused_libraries.items():
+        printer.error(f"The function library {name} is left out: {reason}")
     restorer.keys.unsupported.report(printer)
     restorer.rules.report(printer)
     counts.report(printer)
@@ -311,6 +313,8 @@ class Restorer:
         self._options = options
         self._plan = plan
         self.conflicting_libraries: set[str] = set()
+        self.refused_libraries: dict[str, str] = {}
+        """Why the cluster has refused each of these, by name."""
         self.rules = CompactionRuleCopier(self._cluster)
         self.indexes = IndexCopier(self._cluster, printer, replace=options.replace, dry_run=dry_run)
 
@@ -355,7 +359,11 @@ class Restorer:
         await self.rules.copy(split, self.keys.conflicts)
 
     async def _copy_libraries(self, source: Client) -> None:
+        """Copy the function libraries. One that the cluster refuses does not keep out the keys."""
         replace = self._options.replace
         for name, code in (await read_libraries(source)).items():
-            if not await load_library(self._cluster, name, code, replace=replace, dry_run=self._dry_run):
-                self.conflicting_libraries.add(text_of(name))
+            try:
+                if not await load_library(self._cluster, name, code, replace=replace, dry_run=self._dry_run):
+                    self.conflicting_libraries.add(text_of(name))
+            except ReplyError as error:
+                self.refused_libraries[text_of(name)] = reason_of(error)

@@ -97,7 +97,7 @@ class Copier:
 
     def _not_taken(self, refusal: ReplyError) -> ReplyError:
         """Return the error for libraries that the new node has refused, with a remedy."""
-        remedy = "allow FUNCTION LIST and LOAD" if refusal.code == "NOPERM" else "FUNCTION FLUSH it"
+        remedy = "allow FUNCTION RESTORE" if refusal.code == "NOPERM" else "FUNCTION FLUSH it"
         return ReplyError(f"{self.own.address} does not take the cluster's functions ({refusal}); {remedy}")
 
     async def copy_directives(self, *, is_witness: bool) -> None:

@@ -100,13 +100,30 @@ def test_functions_reach_a_new_primary_by_any_means_that_the_user_has(nodes):
         )
 
 
-@only_shoal
-def test_a_library_that_has_failed_to_load_does_not_keep_a_new_primary_out(nodes):
-    seed, (new,) = one_shard(nodes, "--enable-debug-command", "local"), nodes.start(1)
+def shard_with_a_broken_and_a_working_library(nodes: Nodes) -> str:
+    seed = one_shard(nodes, "--enable-debug-command", "local")
     broken = bytes([FUNCTION2]) + encode_string(b"#!js name=broken\n")
     file_of(nodes, seed).with_name("dump.rdb").write_bytes(b"REDIS0011" + broken + b"\xff" + bytes(8))
     ask(seed, "DEBUG", "RELOAD", "NOSAVE")
     ask(seed, "FUNCTION LOAD", LIBRARY)
+    return seed
+
+
+@only_shoal
+def test_a_library_that_has_failed_to_load_does_not_keep_a_backup_from_being_restored(nodes, tmp_path):
+    seed = shard_with_a_broken_and_a_working_library(nodes)
+    target = one_shard(nodes)
+    ask(seed, "SET", "key", "value")
+    succeeds("backup", seed, tmp_path / "backup")
+    done = shoal("restore", target, tmp_path / "backup")
+    assert done.status == 1
+    assert "The function library broken is left out" in done.out + done.err
+    assert (ask(target, "GET", "key"), ask(target, "FCALL", "f", 0)) == ("value", 1)
+
+
+@only_shoal
+def test_a_library_that_has_failed_to_load_does_not_keep_a_new_primary_out(nodes):
+    seed, (new,) = shard_with_a_broken_and_a_working_library(nodes), nodes.start(1)
     assert "The function library broken was not copied" in succeeds("add-node", new, seed)
     assert [len(ask(address, "FUNCTION LIST")) for address in (seed, new)] == [2, 1]
 

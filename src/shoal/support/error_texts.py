@@ -45,6 +45,7 @@ class KnownError(Enum):
     SLOT_HAS_KEYS = r"still hold keys"
     PAYLOAD_VERSION = r"^ERR DUMP payload version"
     PAYLOAD_FORMAT = r"^ERR (Bad data format|Unsupported)"
+    LIBRARY_TOO_SLOW = r"FUNCTION LOAD timeout"
     IMPORT_OUT_OF_MEMORY = r"\(OOM\)"
 
     # Earlier releases of Shoal match these too, so their wording cannot change.
