@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import AsyncIterator
 from contextlib import ExitStack, asynccontextmanager, closing
 from pathlib import Path
@@ -15,6 +16,7 @@ from shoal.cli.network.client import Client, Credentials, connected
 
 _DIRECTIVES = {"enable-debug-command": "local"}
 _SKIPPED_INDEXES = "skipping the data of the module type ft_index0"
+_LEFT_OUT_LIBRARY = r"The library b'(\w+)' is left out: (.+)"
 
 
 class SnapshotServer:
@@ -47,6 +49,10 @@ class SnapshotServer:
         wait_for_returned_pops(self.client)
         self._loaded = snapshot
         self.skipped_indexes = _SKIPPED_INDEXES in self._log().removeprefix(earlier_log)
+
+    def left_out_libraries(self) -> dict[str, str]:
+        """Why each library has lost a clash of names in its snapshot. A FUNCTION LIST must come first."""
+        return dict(re.findall(_LEFT_OUT_LIBRARY, self._log()))
 
     def _log(self) -> str:
         return read_log(self._reader.process.node_dir)

@@ -236,7 +236,7 @@ def _summarize(
                 f"{'Would keep' if dry_run else 'Kept'} {differing}, such as {some}; "
                 "run again with --replace to overwrite them"
             )
-    for name, reason in restorer.refused_libraries.items():
+    for name, reason in restorer.left_out_libraries.items():
         printer.error(f"The function library {name} is left out: {reason}")
     restorer.keys.unsupported.report(printer)
     restorer.rules.report(printer)
@@ -313,8 +313,8 @@ class Restorer:
         self._options = options
         self._plan = plan
         self.conflicting_libraries: set[str] = set()
-        self.refused_libraries: dict[str, str] = {}
-        """Why the cluster has refused each of these, by name."""
+        self.left_out_libraries: dict[str, str] = {}
+        """Why the cluster or the temporary server has refused each of these, by name."""
         self.rules = CompactionRuleCopier(self._cluster)
         self.indexes = IndexCopier(self._cluster, printer, replace=options.replace, dry_run=dry_run)
 
@@ -326,6 +326,7 @@ class Restorer:
         await server.load(part.snapshot.path)
         link = server.link
         await self._copy_libraries(link)
+        self.left_out_libraries |= server.left_out_libraries()
         await self._copy_indexes(link, slots, choice)
         if server.skipped_indexes:
             self.indexes.note_missed(
@@ -366,4 +367,4 @@ class Restorer:
                 if not await load_library(self._cluster, name, code, replace=replace, dry_run=self._dry_run):
                     self.conflicting_libraries.add(text_of(name))
             except ReplyError as error:
-                self.refused_libraries[text_of(name)] = reason_of(error)
+                self.left_out_libraries[text_of(name)] = reason_of(error)

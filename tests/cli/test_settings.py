@@ -100,10 +100,14 @@ def test_functions_reach_a_new_primary_by_any_means_that_the_user_has(nodes):
         )
 
 
+def snapshot_of(*libraries: str) -> bytes:
+    items = b"".join(bytes([FUNCTION2]) + encode_string(code.encode()) for code in libraries)
+    return b"REDIS0011" + items + b"\xff" + bytes(8)
+
+
 def shard_with_a_broken_and_a_working_library(nodes: Nodes) -> str:
     seed = one_shard(nodes, "--enable-debug-command", "local")
-    broken = bytes([FUNCTION2]) + encode_string(b"#!js name=broken\n")
-    file_of(nodes, seed).with_name("dump.rdb").write_bytes(b"REDIS0011" + broken + b"\xff" + bytes(8))
+    file_of(nodes, seed).with_name("dump.rdb").write_bytes(snapshot_of("#!js name=broken\n"))
     ask(seed, "DEBUG", "RELOAD", "NOSAVE")
     ask(seed, "FUNCTION LOAD", LIBRARY)
     return seed
@@ -119,6 +123,17 @@ def test_a_library_that_has_failed_to_load_does_not_keep_a_backup_from_being_res
     assert done.status == 1
     assert "The function library broken is left out" in done.out + done.err
     assert (ask(target, "GET", "key"), ask(target, "FCALL", "f", 0)) == ("value", 1)
+
+
+@only_shoal
+def test_a_restore_names_a_library_that_loses_a_clash_in_its_snapshot(nodes, tmp_path):
+    target = one_shard(nodes)
+    snapshot = tmp_path / "clash.rdb"
+    snapshot.write_bytes(snapshot_of(LIBRARY, LIBRARY.replace("name=lib", "name=rival")))
+    done = shoal("restore", target, snapshot)
+    assert done.status == 1
+    assert "library rival is left out: ERR Function f already exists" in done.out + done.err
+    assert ask(target, "FCALL", "f", 0) == 1
 
 
 @only_shoal
