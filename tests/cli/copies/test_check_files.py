@@ -120,7 +120,8 @@ def test_redis_check_tools_accept_our_files(tmp_path: Path) -> None:
 def test_a_damaged_snapshot_is_reported_with_the_offset(directory: Path, tmp_path: Path) -> None:
     data = (directory / "dump.rdb").read_bytes()
     damaged = tmp_path / "dump.rdb"
-    for body in (data[:-20], data[:-1], data[:50] + b"\xff" + data[51:], data + b"more", b"", b"no snapshot"):
+    flipped = data[:50] + bytes([data[50] ^ 0xFF]) + data[51:]  # it is in `ctime`, and can have any value
+    for body in (data[:-20], data[:-1], flipped, data + b"more", b"", b"no snapshot"):
         damaged.write_bytes(body)
         done = shoal("check-rdb", damaged, "--json")
         assert done.status == 1

@@ -92,7 +92,7 @@ def test_a_base_that_is_damaged_or_cut_is_refused(tmp_path: Path) -> None:
     node.start()
     base = node.append_only.directory.path("appendonly.aof.1.base.rdb")
     whole = base.read_bytes()
-    for data in (whole[:-9], whole[:-1] + b"!", b"REDIS9999" + whole[9:]):
+    for data in (whole[:-9], whole[:-1] + bytes([whole[-1] ^ 1]), b"REDIS9999" + whole[9:]):
         base.write_bytes(data)
         with pytest.raises(LoadingFailed, match=r"Error reading the RDB base file .*base\.rdb"):
             loaded(tmp_path)
