@@ -278,6 +278,7 @@ def function_kill(session: ServerSession) -> Reply:
     runs_on=RunsOn.ANY_SHARD,
 )
 def function_dump(session: ServerSession) -> Reply:
+    session.server.scripts.functions.refresh()
     return dump_functions(session.keyspace.functions)
 
 

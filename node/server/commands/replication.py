@@ -234,6 +234,7 @@ def psync(session: ServerSession, replid: bytes, offset: bytes, *request: bytes)
     if number is None:
         replication.psync_server.log_wrong_offset(session)
         raise CommandError(_NOT_AN_INTEGER)
+    session.server.scripts.functions.refresh()
     replication.psync_server.psync(session, name, number)
     return NO_REPLY
 
@@ -250,6 +251,7 @@ def psync(session: ServerSession, replid: bytes, offset: bytes, *request: bytes)
 )
 def sync(session: ServerSession) -> Reply:
     if not session.is_replica_link:
+        session.server.scripts.functions.refresh()
         session.server.replication.psync_server.sync(session)
     return NO_REPLY
 

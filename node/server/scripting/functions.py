@@ -85,8 +85,7 @@ class Functions:
     @property
     def libraries(self) -> dict[bytes, Library]:
         """By name, in the order in which they were loaded."""
-        if not self.is_current:
-            self._recompile()
+        self.refresh()
         return self._libraries
 
     def find(self, name: bytes) -> Function | None:
@@ -94,6 +93,15 @@ class Functions:
         if not self.is_current:
             self._recompile()
         return self.by_name.get(name.lower())
+
+    def refresh(self) -> None:
+        """Compile the keyspace's sources if they are new, which drops those that lose a clash of names.
+
+        Call it before the sources go to another server. Redis would refuse the clash. A replica without Lua
+        would keep the loser, which could later displace a newer library.
+        """
+        if not self.is_current:
+            self._recompile()
 
     def require_compiled(self) -> None:
         """Compile the libraries that arrived without Lua. Raises CommandError if it is still missing."""
@@ -199,6 +207,8 @@ class Functions:
                 self._context.log(Level.WARNING, f"The library {declared_name(code)!r} is left out: {clash}")
             else:
                 libraries[library.name] = library
+        if len(libraries) < len(self._keyspace.functions):
+            self._keyspace.functions = tuple(library.code for library in libraries.values())
         self._index(libraries)
 
     def _compile_saved(self, code: bytes, others: dict[bytes, Library]) -> Library:

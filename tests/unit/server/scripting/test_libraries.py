@@ -8,9 +8,10 @@ import pytest
 import trio
 
 from shoal.node.persistence.functions_payload import dump_functions
+from shoal.node.server.commands.functions import function_dump
 from tests.unit.runtime.disk.aof_node import AofNode, loaded
 from tests.unit.server.client import World
-from tests.unit.server.replication.pair import linked_pair
+from tests.unit.server.replication.pair import Pair, linked_pair
 
 REGISTER = b"redis.register_function('f', function() return 7 end)"
 SLOW = b"#!lua name=slow\nfor i = 1, 300000 do end " + REGISTER
@@ -92,6 +93,23 @@ def test_the_loser_of_a_clash_in_a_snapshot_does_not_undo_a_later_change(codes, 
     restarted = World()
     restarted.server.keyspace.functions = world.server.keyspace.functions
     assert restarted.client()("FCALL", "f", 0) == reply
+
+
+@pytest.mark.parametrize("codes", CLASHING.values(), ids=CLASHING)
+def test_the_loser_of_a_clash_reaches_no_replica(codes) -> None:
+    pair = Pair()
+    pair.primary.keyspace.functions = codes
+    pair.replica.follow_primary("127.0.0.1", 6379)
+    pair.catch_up()
+    assert pair.replica.keyspace.functions == codes[:1]
+
+
+@pytest.mark.parametrize("codes", CLASHING.values(), ids=CLASHING)
+def test_the_loser_of_a_clash_is_not_dumped(codes) -> None:
+    world = World()
+    world.server.keyspace.functions = codes
+    expected = dump_functions(codes[:1])
+    assert function_dump(world.client().session) == expected
 
 
 def test_a_library_that_compiles_after_a_restart_does_not_displace_its_substitute() -> None:
