@@ -44,6 +44,6 @@ def _sorted_suggestions(source: RdbSource) -> list[bytes]:
     for _ in range(item().length()):
         text = item().string()
         score = item().take(_SCORE_BYTES)
-        payload = item().string()
+        payload = item().string()[:-1]  # Redis saves the byte for a terminator, but never initializes it
         entries.append(repr((text, score, payload)).encode())
     return sorted(entries)

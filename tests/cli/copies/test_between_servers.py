@@ -18,6 +18,8 @@ from tests.processes.nodes import Node, running_cluster, running_node
 PEERS = {"redis": STACK88_SERVER, "valkey": VALKEY9_SERVER, "redis7": REDIS7_SERVER}
 pytestmark = [pytest.mark.processes, needs(*PEERS.values())]
 
+JUNK_IN_NEW_MEMORY = "JE_MALLOC_CONF=junk:alloc"
+"""A byte that a server saves without initializing it is then always junk, and not only now and then."""
 FAR_MS = 4_000_000_000_000
 MANY = " ".join(f"{number} m{number}" for number in range(600))
 TWO_ENCODINGS = "x" * 16378
@@ -98,7 +100,8 @@ def started(tmp_path_factory):
         servers = {"shoal": stack.enter_context(running_node(home / "shoal"))}
         for name, program in PEERS.items():
             # These check each listpack that they get, and so refuse one that could crash them.
-            strict = running_node(home / name, "--sanitize-dump-payload", "yes", command=(str(program),))
+            command = ("env", JUNK_IN_NEW_MEMORY, str(program))
+            strict = running_node(home / name, "--sanitize-dump-payload", "yes", command=command)
             servers[name] = stack.enter_context(strict)
         yield servers
 
