@@ -84,14 +84,13 @@ class Functions:
 
     @property
     def libraries(self) -> dict[bytes, Library]:
-        """By name, in the order in which they were loaded."""
+        """The libraries by name, in the order in which they were loaded. A change puts broken ones last."""
         self.refresh()
         return self._libraries
 
     def find(self, name: bytes) -> Function | None:
         """Find a function by name, ignoring case."""
-        if not self.is_current:
-            self._recompile()
+        self.refresh()
         return self.by_name.get(name.lower())
 
     def refresh(self) -> None:
