@@ -15,6 +15,12 @@ from shoal.cli.network.replies import Limits, Reply
 
 _VALUES_AT_ONCE = 64
 _LIMITS = Limits()
+_FULLY_DIGESTED = (b"string", b"list", b"set", b"zset")
+"""The types whose DEBUG DIGEST-VALUE covers the whole value.
+
+It omits a stream's groups, an array's cursor and the times at which a hash's fields expire. Redis gives all
+values of a module's type the same digest, unless the module computes one.
+"""
 
 
 async def find_differing(first: Client, second: Client, keys: Sequence[bytes]) -> list[bytes]:
@@ -25,13 +31,14 @@ async def find_differing(first: Client, second: Client, keys: Sequence[bytes]) -
 async def compare_values(first: Client, second: Client, keys: Sequence[bytes]) -> dict[bytes, bool]:
     """Return whether each key has the same value on both nodes. Keys on only one node are left out.
 
-    DEBUG DIGEST-VALUE avoids transferring the values, but most servers refuse DEBUG. The digest ignores
-    consumer groups and cursors, so streams and arrays are always read in full. Besides, Redis may never
-    finish the digest of a sparse array.
+    DEBUG DIGEST-VALUE avoids transferring some of the values, but most servers refuse DEBUG. The other types
+    are not even offered to it, because Redis may never finish the digest of a sparse array.
     """
     kinds = [await call_asking(node, [("TYPE", key) for key in keys]) for node in (first, second)]
     plain = [
-        key for key, *both in zip(keys, *kinds, strict=True) if b"stream" not in both and b"array" not in both
+        key
+        for key, mine, theirs in zip(keys, *kinds, strict=True)
+        if mine == theirs and mine in _FULLY_DIGESTED
     ]
     digests = [await _digests(node, plain) for node in (first, second)]
     alike = {key for key, mine, theirs in zip(plain, *digests, strict=True) if mine and mine == theirs}
