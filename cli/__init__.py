@@ -14,10 +14,11 @@ Start with running.py. It parses the options with arguments.py, and runs the com
 - `repair`, `migration`: repairing and moving slots.
 - `observe`, `diagnosis`, `live`: watching a cluster, explaining it, and showing it.
 - `settings`: comparing and copying the users, functions and directives of nodes.
+- `values`: reading values, so that those of two servers can be compared.
 - `topology`: discovering, checking and forming a cluster.
 - `network`, `console`: talking to one server, and to the user.
 
 The tool uses only the client protocol and treats every reply as untrusted. It may import pure helpers from
-`shoal.cluster`. Only file_checks.py and migration/module_payloads.py import the server's code, to read
+`shoal.cluster`. Only file_checks.py and values/module_payloads.py import the server's code, to read
 data exactly as the server does.
 """

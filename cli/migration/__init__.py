@@ -4,12 +4,12 @@
 - atomic_mover.py: the faster way, for nodes that can move slots by themselves.
 - preparation.py, plan_runner.py: checking the cluster, then running a plan across failovers.
 - key_mover.py, batches.py: MIGRATE in batches of adaptive size.
-- value_comparison.py, module_payloads.py: keys that exist on both nodes.
+- value_comparison.py, conflicts.py: keys that exist on both nodes.
 - capacity.py: whether slots will fit on their target.
 - replica_check.py: whether a target's replicas are in sync, before it gets keys with MIGRATE.
 - other_tools.py: concurrent moves by other tools.
 - slot_transactions.py: several SETSLOT commands at once.
 - progress.py: the progress display.
 
-This package may import `topology`, `network` and `console`.
+This package may import `values`, `topology`, `network` and `console`.
 """

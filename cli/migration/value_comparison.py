@@ -6,15 +6,14 @@ DUMP payloads cannot be compared. They include the format version and the encodi
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
-from typing import NamedTuple
+from collections.abc import Sequence
 
 from shoal.cli.errors import ReplyError
 from shoal.cli.network.client import Client, Command
-from shoal.cli.network.replies import Limits, Reply
+from shoal.cli.network.replies import Reply
+from shoal.cli.values.whole_values import length_command, reader_for
 
 _VALUES_AT_ONCE = 64
-_LIMITS = Limits()
 _FULLY_DIGESTED = (b"string", b"list", b"set", b"zset")
 """The types whose DEBUG DIGEST-VALUE covers the whole value.
 
@@ -141,101 +140,3 @@ async def call_asking(node: Client, commands: Sequence[Command]) -> list[Reply]:
     for command in commands:
         asked += [("ASKING",), command]
     return (await node.call_many(asked))[1::2]
-
-
-def _unchanged(reply: Reply) -> object:
-    if not isinstance(reply, (bytes, list)):
-        raise TypeError("no value")
-    return reply
-
-
-def _members(reply: Reply) -> object:
-    return sorted(_texts(reply))
-
-
-def _pairs(reply: Reply) -> dict[bytes, bytes]:
-    texts = _texts(reply)
-    return dict(zip(texts[::2], texts[1::2], strict=True))
-
-
-def _scores(reply: Reply) -> object:
-    """Parse the scores, because servers format the same score with different numbers of digits."""
-    return {member: float(score) for member, score in _pairs(reply).items()}
-
-
-def _texts(reply: Reply) -> list[bytes]:
-    texts = [item for item in reply if isinstance(item, bytes)] if isinstance(reply, list) else []
-    if not isinstance(reply, list) or len(texts) != len(reply):
-        raise TypeError("not an array of strings")
-    return texts
-
-
-def _stream(reply: Reply) -> object:
-    """Keep the entries, the last id and each group's position. Drop estimates and idle times."""
-    facts = _fields(reply)
-    return facts[b"entries"], facts[b"last-generated-id"], [_group(each) for each in _items(facts[b"groups"])]
-
-
-def _group(reply: Reply) -> object:
-    facts = _fields(reply)
-    consumers = [_fields(each)[b"name"] for each in _items(facts[b"consumers"])]
-    pending = facts[b"pel"] if b"pel" in facts else facts[b"pending"]
-    return facts[b"name"], facts[b"last-delivered-id"], pending, consumers
-
-
-def _fields(reply: Reply) -> dict[bytes, Reply]:
-    """Convert a flat array of names and values to a dict."""
-    items = _items(reply)
-    return {
-        name: value for name, value in zip(items[::2], items[1::2], strict=True) if isinstance(name, bytes)
-    }
-
-
-def _items(reply: Reply) -> list[Reply]:
-    if not isinstance(reply, list):
-        raise TypeError("not an array")
-    return reply
-
-
-def _payload(reply: Reply) -> object:
-    from shoal.cli.migration.module_payloads import module_digest  # it loads slowly, and is rarely needed
-
-    if not isinstance(reply, bytes):
-        raise TypeError("no payload")
-    return module_digest(reply) or reply
-
-
-class TypeReader(NamedTuple):
-    """How to read a whole value of one type."""
-
-    length_command: str
-    longest: int
-    """The length above which no value fits in a reply."""
-    command: Callable[[bytes], Command]
-    normalize: Callable[[Reply], object] = _unchanged
-
-
-_READERS = {
-    b"string": TypeReader("STRLEN", _LIMITS.bulk, lambda key: ("GET", key)),
-    b"list": TypeReader("LLEN", _LIMITS.elements, lambda key: ("LRANGE", key, 0, -1)),
-    b"set": TypeReader("SCARD", _LIMITS.elements, lambda key: ("SMEMBERS", key), _members),
-    b"hash": TypeReader("HLEN", _LIMITS.elements // 2, lambda key: ("HGETALL", key), _pairs),
-    b"zset": TypeReader(
-        "ZCARD", _LIMITS.elements // 2, lambda key: ("ZRANGE", key, 0, -1, "WITHSCORES"), _scores
-    ),
-    b"array": TypeReader("ARCOUNT", _LIMITS.elements // 3, lambda key: ("ARSCAN", key, 0, (1 << 64) - 2)),
-    b"stream": TypeReader(
-        "XLEN", _LIMITS.elements // 5, lambda key: ("XINFO", "STREAM", key, "FULL", "COUNT", 0), _stream
-    ),
-}
-_ANY_TYPE = TypeReader("EXISTS", 1, lambda key: ("DUMP", key), _payload)
-"""For the other types, such as a module's."""
-
-
-def length_command(kind: Reply) -> str:
-    """Return the command that counts the elements of a value, given the reply to TYPE."""
-    return reader_for(kind).length_command
-
-
-def reader_for(kind: Reply) -> TypeReader:
-    return _READERS.get(kind, _ANY_TYPE) if isinstance(kind, bytes) else _ANY_TYPE

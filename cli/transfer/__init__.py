@@ -5,13 +5,13 @@
 - scan.py: listing its keys without missing one.
 - formats.py, conversion.py, payload_writer.py: writing DUMP payloads in the format that the target reads.
 - plain_strings.py: the faster way for short strings. request_limits.py: values that can never be sent.
-- comparison.py, digests.py, large_values.py: comparing values, and reading large ones in chunks.
+- comparison.py: comparing keys. large_values.py: copying a value in chunks.
 - key_copier.py, key_restorer.py, verifier.py: the sinks of the three commands.
 - importer.py: the steps of an import. key_writer.py and source_deletion.py change its two sides.
-- journal.py, fingerprints.py: what an import has copied.
+- journal.py: what an import has copied.
 - conflicts.py, scratch.py: the keys that it has left out, on disk.
 - direct_import.py: an import with MIGRATE, for users with few permissions.
 - memory_check.py, arrivals.py: whether the keys will fit, and which ones arrived.
 
-This package may import `migration`, `topology`, `network` and `console`.
+This package may import `migration`, `values`, `topology`, `network` and `console`.
 """

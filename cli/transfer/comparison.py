@@ -12,7 +12,6 @@ from typing import Any, NamedTuple
 
 from shoal.cli.console.output import text_of
 from shoal.cli.errors import CliError, ReplyError
-from shoal.cli.migration.value_comparison import reader_for
 from shoal.cli.network.asking import KeyClient
 from shoal.cli.network.client import Command, Pipeline
 from shoal.cli.network.command_table import CommandTable
@@ -20,9 +19,10 @@ from shoal.cli.network.replies import Reply
 from shoal.cli.tasks import both
 from shoal.cli.transfer.clock import TOLERANCE_MS
 from shoal.cli.transfer.dataset import Batch, Dataset, UnreadableError
-from shoal.cli.transfer.digests import read_any_digest
-from shoal.cli.transfer.fingerprints import FOOTER_BYTES
 from shoal.cli.transfer.plain_strings import MAX_BYTES, plain_strings
+from shoal.cli.values.digests import read_any_digest
+from shoal.cli.values.fingerprints import FOOTER_BYTES
+from shoal.cli.values.whole_values import reader_for
 from shoal.support.error_texts import KnownError
 
 _PIPELINED_TYPES = frozenset({b"string", b"list", b"set", b"hash", b"zset", b"stream"})

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from shoal.cli.transfer.fingerprints import FOOTER_BYTES
 from shoal.cli.transfer.formats import Format
+from shoal.cli.values.fingerprints import FOOTER_BYTES
 from shoal.node.persistence import dump_payload
 from shoal.node.persistence import rdb_format as rdb
 from shoal.node.resp.replies import CommandError

@@ -12,7 +12,6 @@ from typing import NamedTuple
 
 from shoal.cli.console.output import text_of
 from shoal.cli.errors import CliError, ReplyError
-from shoal.cli.migration.value_comparison import length_command
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Client, Credentials, connected
 from shoal.cli.network.replies import Reply
@@ -21,9 +20,10 @@ from shoal.cli.topology.discovery import Cluster, expect_text, open_cluster
 from shoal.cli.topology.info_fields import keys_by_database, parse_info
 from shoal.cli.topology.standalone import SingleConnection
 from shoal.cli.transfer.clock import Clock
-from shoal.cli.transfer.fingerprints import Fingerprint, payload_digest
-from shoal.cli.transfer.large_values import read_digest
 from shoal.cli.transfer.router import Router
+from shoal.cli.values.chunks import read_digest
+from shoal.cli.values.fingerprints import Fingerprint, payload_digest
+from shoal.cli.values.whole_values import length_command
 from shoal.support.error_texts import KnownError
 
 _BATCH_BYTES = 1 << 20

@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from shoal.cli.errors import CliError
-from shoal.cli.transfer.fingerprints import Fingerprint
+from shoal.cli.values.fingerprints import Fingerprint
 
 _ROWS_AT_ONCE = 900
 """Before version 3.32, SQLite takes at most 999 parameters."""

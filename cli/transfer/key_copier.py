@@ -28,12 +28,13 @@ from shoal.cli.tasks import with_grace_period
 from shoal.cli.transfer.comparison import Comparison, Kind
 from shoal.cli.transfer.conflicts import Conflicts
 from shoal.cli.transfer.dataset import Batch, Value
-from shoal.cli.transfer.fingerprints import UNKNOWN, Fingerprint, payload_digest
 from shoal.cli.transfer.journal import Entry, Journal
 from shoal.cli.transfer.key_writer import KeyWriter, read_fingerprint
-from shoal.cli.transfer.large_values import CHUNKED_TYPES, ORDERED_TYPES, ChunkReader, stage
+from shoal.cli.transfer.large_values import stage
 from shoal.cli.transfer.payload_writer import PayloadWriter
 from shoal.cli.transfer.request_limits import RequestTooLargeError
+from shoal.cli.values.chunks import CHUNKED_TYPES, ORDERED_TYPES, ChunkReader
+from shoal.cli.values.fingerprints import UNKNOWN, Fingerprint, payload_digest
 
 _STAGING_ATTEMPTS = 3
 _ORPHANS_NAMED = 10

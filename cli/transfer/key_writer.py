@@ -13,12 +13,12 @@ from shoal.cli.network.client import Command
 from shoal.cli.network.command_table import CommandTable
 from shoal.cli.network.replies import Reply
 from shoal.cli.transfer.dataset import Batch, Value
-from shoal.cli.transfer.fingerprints import UNKNOWN, Fingerprint, expiry_of, payload_digest
 from shoal.cli.transfer.journal import Entry, Journal, Record
-from shoal.cli.transfer.large_values import read_digest
 from shoal.cli.transfer.payload_writer import PayloadWriter, Written, refusal
 from shoal.cli.transfer.plain_strings import MAX_BYTES, plain_digests
 from shoal.cli.transfer.router import temporary_error
+from shoal.cli.values.chunks import read_digest
+from shoal.cli.values.fingerprints import UNKNOWN, Fingerprint, expiry_of, payload_digest
 
 
 class KeyWriter:

@@ -10,7 +10,7 @@ import re
 from collections.abc import Mapping
 from contextlib import suppress
 
-from shoal.cli.transfer.fingerprints import FOOTER_BYTES, payload_digest
+from shoal.cli.values.fingerprints import FOOTER_BYTES, payload_digest
 
 MAX_BYTES = 1024
 _ONE_BYTE_LENGTHS = 64

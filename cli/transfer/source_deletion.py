@@ -19,9 +19,9 @@ from shoal.cli.network.client import Argument, Command
 from shoal.cli.network.replies import Reply
 from shoal.cli.topology.discovery import expect_list
 from shoal.cli.transfer.dataset import Dataset
-from shoal.cli.transfer.fingerprints import FOOTER_BYTES, payload_digest
 from shoal.cli.transfer.journal import Entry
 from shoal.cli.transfer.router import Failures, temporary_error
+from shoal.cli.values.fingerprints import FOOTER_BYTES, payload_digest
 from shoal.cluster.slots import key_slot
 
 _WATCHED_KEYS = 128

@@ -13,9 +13,10 @@ import pytest
 from shoal.cli.commands import import_keys
 from shoal.cli.errors import CliError
 from shoal.cli.network.client import Client
-from shoal.cli.transfer import dataset, large_values
+from shoal.cli.transfer import dataset
 from shoal.cli.transfer.importer import Importer
 from shoal.cli.transfer.journal import open_journal
+from shoal.cli.values import chunks
 from shoal.cluster.slots import home_slot, key_slot
 from tests.sim.nodes.cluster import Cluster
 from tests.sim.nodes.node import PLAIN_PORT, PORT, Node
@@ -142,7 +143,7 @@ def scene(monkeypatch):
 def small_limits(monkeypatch):
     monkeypatch.setattr(dataset, "_BATCH_BYTES", 2000)
     monkeypatch.setattr(dataset, "_LARGE_BYTES", 2000)
-    monkeypatch.setattr(large_values, "_CHUNK_BYTES", 500)
+    monkeypatch.setattr(chunks, "_CHUNK_BYTES", 500)
 
 
 # --- a source in use -----------------------------------------------------------------------------------

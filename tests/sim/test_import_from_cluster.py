@@ -6,7 +6,8 @@ import pytest
 
 from shoal.cli.errors import CliError, ConnectionLostError
 from shoal.cli.network.client import Client
-from shoal.cli.transfer import dataset, large_values, scan
+from shoal.cli.transfer import dataset, scan
+from shoal.cli.values import chunks
 from shoal.cluster.slots import key_slot
 from tests.sim.nodes.cluster import Cluster
 from tests.sim.nodes.node import PORT, Node
@@ -189,7 +190,7 @@ def test_a_primary_that_has_restarted_empty_does_not_pass_for_its_shard(monkeypa
 def test_a_large_value_starts_again_on_the_node_to_which_it_moves(scene, monkeypatch):
     monkeypatch.setattr(dataset, "_LARGE_BYTES", 2000)
     monkeypatch.setattr(dataset, "_BATCH_BYTES", 2000)
-    monkeypatch.setattr(large_values, "_CHUNK_BYTES", 500)
+    monkeypatch.setattr(chunks, "_CHUNK_BYTES", 500)
     key = scene.ask(scene.last, "RANDOMKEY") + "list"
     members = [f"member:{number}" for number in range(300)]
     scene.ask(scene.last, "RPUSH", key, *members)

@@ -8,9 +8,10 @@ from itertools import permutations
 
 import pytest
 
-from shoal.cli.transfer import clock, dataset, large_values, verifier
+from shoal.cli.transfer import clock, dataset, verifier
 from shoal.cli.transfer.comparison import Comparison
 from shoal.cli.transfer.importer import Importer
+from shoal.cli.values import chunks
 from tests.cli.conftest import shoal
 from tests.peers import REDIS7_SERVER, STACK88_SERVER, VALKEY9_SERVER, needs
 from tests.processes.nodes import Node, running_cluster, running_node
@@ -147,7 +148,7 @@ def differences(a: Node, b: Node, *options: str) -> dict[str, str]:
 def read_in_chunks(monkeypatch) -> None:
     monkeypatch.setattr(dataset, "_BATCH_BYTES", 2000)
     monkeypatch.setattr(dataset, "_LARGE_BYTES", 2000)
-    monkeypatch.setattr(large_values, "_CHUNK_BYTES", 1500)
+    monkeypatch.setattr(chunks, "_CHUNK_BYTES", 1500)
 
 
 # --- import --------------------------------------------------------------------------------------------

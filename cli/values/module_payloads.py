@@ -16,7 +16,7 @@ _SCORE_BYTES = 8
 def module_digest(payload: bytes) -> str | None:
     """Hash the DUMP payload of a module's value, or return None if it is anything else.
 
-    value_comparison.py uses it to tell whether two servers have the same value for a key.
+    It tells whether two servers have the same value for a key.
     The hash ignores what differs between servers: the compression, and the order of suggestions.
     """
     source = RdbSource(payload)

@@ -10,8 +10,8 @@ from typing import Any
 from shoal.cli.errors import ReplyError
 from shoal.cli.network.asking import KeyClient
 from shoal.cli.network.client import Argument
-from shoal.cli.transfer.fingerprints import payload_digest
-from shoal.cli.transfer.large_values import CHUNKED_TYPES, next_count, read_digest
+from shoal.cli.values.chunks import CHUNKED_TYPES, next_count, read_digest
+from shoal.cli.values.fingerprints import payload_digest
 from shoal.support.error_texts import KnownError
 
 _LAST_INDEX = (1 << 64) - 2
@@ -136,7 +136,7 @@ async def _read_top_k(value: _ValueHasher) -> None:
 
 async def _read_payload(value: _ValueHasher) -> None:
     """Read a filter, a sketch or an unknown module's value. Only DUMP shows all of it."""
-    from shoal.cli.migration.module_payloads import module_digest  # it loads slowly
+    from shoal.cli.values.module_payloads import module_digest  # it loads slowly
 
     payload = await value.call("DUMP")
     value.add(module_digest(payload) or payload_digest(payload))
