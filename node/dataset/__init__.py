@@ -2,6 +2,7 @@
 
 Each layer imports only those listed after it:
 
+- `comparison.py`: whether a key on another server is a copy of ours.
 - `snapshot.py`, `digest.py`, `dataset_check.py`: operations on the whole dataset.
 - `eviction`: idle times, and choosing keys to evict.
 - `keyspace.py`, `database.py`: all databases, and one of them.

@@ -126,6 +126,14 @@ class ModuleValue(Saved):
         """Yield the contents for DEBUG DIGEST. Override it if equal values can save different items."""
         return self.save()
 
+    def compared_items(self) -> Iterable[Item]:
+        """Yield the contents by which MIGRATE recognizes its copy. Override it if `digest` omits any."""
+        return self.digest()
+
+    def restored_by_redis(self) -> Self:
+        """Return the value itself, or a copy without the parts that Redis's module drops in a RESTORE."""
+        return self
+
     def check(self) -> None:
         """Raise an exception if an invariant is broken, for DEBUG CHECK-DATASET."""
         return
@@ -297,10 +305,10 @@ def _register_value(name: str, cls: type[ModuleValue]) -> None:
 
 
 def _digest(digest: int, value: ModuleValue) -> int:
-    return chain_all(digest, (_as_text(item) for item in value.digest() if item is not None))
+    return chain_all(digest, (as_text(item) for item in value.digest() if item is not None))
 
 
-def _as_text(
+def as_text(
     item: int | float | bytes | bytearray | memoryview | list[bytes] | list[bytearray],
 ) -> bytes | bytearray | memoryview:
     """Return the bytes that stand for an item in a digest."""

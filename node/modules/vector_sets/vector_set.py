@@ -222,6 +222,11 @@ class VectorSet(ModuleValue):
             row = self.rows[name]
             yield from (name, self.attributes[row], self.layout.contents(self.records[row]))
 
+    def compared_items(self) -> Iterator[Item]:
+        """Yield the matrix of REDUCE too, on which all later additions and queries depend."""
+        yield b"" if self.projection is None else self.projection.astype("<f4", copy=False).tobytes()
+        yield from self.digest()
+
     def check(self) -> None:
         assert self.rows == {name: row for row, name in enumerate(self.names)}
         assert list(self.sorted_names) == sorted(self.names)

@@ -12,7 +12,8 @@ without cluster support, lists the command too, but refuses it, and then gets RE
 A connection may break after the target has stored keys but before it confirms them. The keys would then exist
 on both nodes, clients would keep writing to them here, and the right values would be unknown. So unconfirmed
 keys are resent once on a new connection, while writes to them are still blocked. A key that already exists on
-the target counts as restored if it has the value that was sent.
+the target counts as restored if DUMP and PTTL show that it is a copy (`node/dataset/comparison.py`). If they
+leave that open, but overwriting it loses nothing, it is sent once more with REPLACE.
 
 A key is *in doubt* if an unanswered MIGRATE may have left a copy of it on the target. Once it is deleted
 here, it is a *tombstone* (`node/server/cluster/doubt_log.py`), which travels as a RESTORE that has already
@@ -33,7 +34,7 @@ from typing import NamedTuple
 
 import hiredis
 
-from shoal.node.dataset.digest import contents_digest
+from shoal.node.dataset.comparison import KeyContents, Verdict, compare_copy
 from shoal.node.persistence.dump_payload import WRONG_CHECKSUM, dump, has_deadlines, restore
 from shoal.node.persistence.restore_keys_payload import RESTORE_KEYS, MovingKey, pack
 from shoal.node.resp.replies import CommandError
@@ -45,6 +46,8 @@ from shoal.support.error_texts import KnownError
 READ_SIZE = 64 * 1024
 KEYS_PER_BATCH = 64
 """Limits the size of one command, so that the target can serve other clients in between."""
+_NO_EXPIRY = -1
+"""The reply of PTTL for a permanent key."""
 _NOTHING = object()
 """What the reader returns for an incomplete reply."""
 
@@ -90,11 +93,20 @@ class _Placeholder(NamedTuple):
     key: bytes
 
 
+class _ExpiryCheck(NamedTuple):
+    """A PTTL that precedes a value check."""
+
+    key: bytes
+
+
 class _ValueCheck(NamedTuple):
     """A DUMP that fetches the target's value of a key that it rejected."""
 
     moving: MovingKey
     refusal: str
+
+
+_Sent = _Batch | _Deletion | _Placeholder | _ExpiryCheck | _ValueCheck | _Control
 
 
 class TargetLink:
@@ -140,12 +152,16 @@ class Exchange:
         """The keys the target has confirmed."""
         self._error: str | None = None
         self._unsent = memoryview(b"")
-        self._awaited: deque[_Batch | _Deletion | _Placeholder | _ValueCheck | _Control] = deque()
+        self._awaited: deque[_Sent] = deque()
         """One entry for each outstanding reply."""
         self._refused: list[MovingKey] = []
-        """The keys of rejected batches, to be resent one by one."""
+        """The keys of rejected batches and the replaceable keys, to be resent one by one."""
         self._present: list[_ValueCheck] = []
         """Keys that already exist on the target, possibly from the first attempt."""
+        self._expires_on_target: dict[bytes, bool] = {}
+        """Whether each of these has a TTL there. The target's user may be allowed DUMP, but not PTTL."""
+        self._replaceable: set[bytes] = set()
+        """Those of them that are resent with REPLACE."""
         self._placeholders: list[bytes] = []
         """The keys whose placeholder the target has accepted, and that are yet to be deleted."""
         self._failed_to_send = False
@@ -195,6 +211,8 @@ class Exchange:
         self._awaited.clear()
         self._refused.clear()
         self._present.clear()
+        self._expires_on_target.clear()
+        self._replaceable.clear()
         self._placeholders.clear()
         self._failed_to_send = self._has_sent_keys = False
         request = self.request
@@ -297,8 +315,8 @@ class Exchange:
         assert self.link is not None
         command = self._restore_command
         for_valkey = self.link.reads_valkey_form
-        replace = self.request.replace
         for moving in keys:
+            replace = self.request.replace or moving.key in self._replaceable
             self._awaited.append(_Batch((moving,), for_valkey, bool(self.link.has_restore_keys)))
             if self.link.has_restore_keys:
                 yield encode_command(pack((moving,), replace=replace))
@@ -318,12 +336,18 @@ class Exchange:
         return [encode_command(pack(part, replace=self.request.replace)) for part in parts]
 
     def _encode_checks(self, present: Sequence[_ValueCheck]) -> Iterable[bytes]:
-        """Encode a DUMP for each key that the target already has, to compare the values."""
+        """Encode a PTTL and a DUMP for each key that the target already has, to compare it with ours."""
         for check in present:
-            if self.is_cluster:
-                yield self._encode_control(_Control.ASKING, b"ASKING")
-            self._awaited.append(check)
-            yield encode_command((b"DUMP", check.moving.key))
+            key = check.moving.key
+            yield from self._encode_read(_ExpiryCheck(key), b"PTTL", key)
+            yield from self._encode_read(check, b"DUMP", key)
+
+    def _encode_read(self, check: _ExpiryCheck | _ValueCheck, *argv: bytes) -> Iterable[bytes]:
+        """Encode a command that reads a key, whose slot the target may still be importing."""
+        if self.is_cluster:
+            yield self._encode_control(_Control.ASKING, b"ASKING")
+        self._awaited.append(check)
+        yield encode_command(argv)
 
     def _send(self, commands: Iterable[bytes]) -> None:
         """Start sending a round of commands, and restart the timeout. The last round must be fully sent."""
@@ -369,6 +393,9 @@ class Exchange:
             self.link.has_restore_keys = isinstance(reply, list) and reply != [None]
         elif sent is _Control.MYID:
             self._check_identity(reply)
+        elif isinstance(sent, _ExpiryCheck):
+            if isinstance(reply, int):
+                self._expires_on_target[sent.key] = reply != _NO_EXPIRY
         elif isinstance(sent, _ValueCheck):
             self._compare(sent, reply)
         elif isinstance(sent, _Batch) and is_error:
@@ -433,16 +460,25 @@ class Exchange:
         return True
 
     def _compare(self, check: _ValueCheck, reply: object) -> None:
-        """Count a key as restored if the target already has the value that was sent."""
+        """Handle the reply to DUMP: count the key as restored, resend it with REPLACE, or keep the error."""
+        moving = check.moving
+        verdict = self._verdict_on(moving, reply) if isinstance(reply, bytes) else None
+        if verdict is Verdict.SAME:
+            self.restored.append(moving.key)
+        elif verdict is Verdict.REPLACEABLE:
+            self._replaceable.add(moving.key)
+            self._refused.append(moving)
+        else:
+            self._error = self._error or check.refusal
+        if verdict is Verdict.DIFFERENT:
+            self._maybe_stored.discard(moving.key)  # that value is the target's own
+
+    def _verdict_on(self, moving: MovingKey, payload: bytes) -> Verdict:
+        """Compare a key with the target's payload for it. One that we cannot read is not ours."""
         try:
-            arrived = isinstance(reply, bytes) and (
-                contents_digest(restore(reply)) == contents_digest(check.moving.value)
-            )
+            value = restore(payload)
         except CommandError:
-            arrived = False
-        if arrived:
-            self.restored.append(check.moving.key)
-            return
-        self._error = self._error or check.refusal
-        if isinstance(reply, bytes):
-            self._maybe_stored.discard(check.moving.key)  # that value is the target's own
+            return Verdict.DIFFERENT
+        sent = KeyContents(moving.value, expires=bool(moving.ttl_ms))
+        found = KeyContents(value, self._expires_on_target.get(moving.key))
+        return compare_copy(sent, found, self.request.session.db.keyspace.now_ms)
