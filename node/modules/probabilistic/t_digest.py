@@ -73,9 +73,6 @@ class TDigest(centroid_loops.Digest, ModuleValue):
         require(0 <= merged <= capacity and 0 <= compressions < MAX_COUNT, "the number of centroids")
         means = yield from _doubles(items, merged)
         weights = yield from _doubles(items, merged)
-        if unmerged and not merged:  # Redis fails to save the centroid of a single observation
-            means = [minimum]
-            weights = [1.0]
         require(all(weight >= 0 and weight.is_integer() for weight in weights), "a weight")
         require(sum(weights) <= MAX_OBSERVATIONS, "the number of observations")
         pairs = sorted(
@@ -88,6 +85,10 @@ class TDigest(centroid_loops.Digest, ModuleValue):
         if pairs:
             digest.minimum = min(minimum, pairs[0][0])
             digest.maximum = max(maximum, pairs[-1][0])
+        elif unmerged and not merged:  # Redis never merges a single observation, and so fails to save it
+            digest.observe([minimum])
+            digest.maximum = max(maximum, minimum)
+            digest.viewed()
         return digest
 
 

@@ -104,3 +104,10 @@ def test_the_single_observation_that_the_oracle_fails_to_save_is_recovered(oracl
     for server, payload in ((pair.ours, theirs), (pair.theirs, ours)):
         replies(server, [("RESTORE", "b", 0, payload)])
         assert ask(server, "TDIGEST.QUANTILE", "b", 0.5) == [b"5"]
+
+
+def test_a_single_observation_from_the_oracle_stays_unmerged(oracle):
+    pair = Pair(oracle)
+    pair.check([("TDIGEST.CREATE", "a"), ("TDIGEST.ADD", "a", 5), ("TDIGEST.INFO", "a")])
+    payload = ask(pair.theirs, "DUMP", "a")
+    pair.check([("RESTORE", "b", 0, payload), ("TDIGEST.INFO", "b")])
