@@ -131,7 +131,9 @@ async def _read_top_k(value: _ValueHasher) -> None:
     """Read the parameters and the leading items. The payload of Redis has memory addresses in it."""
     info = _fields(await value.call("TOPK.INFO"))
     value.add(info[b"k"], info[b"width"], info[b"depth"], float(info[b"decay"]))
-    value.add(sorted(_fields(await value.call("TOPK.LIST", "WITHCOUNT")).items()))
+    counts = _fields(await value.call("TOPK.LIST", "WITHCOUNT"))
+    # After a restore, Redis lists the empty string as nil.
+    value.add(sorted((item or b"", count) for item, count in counts.items()))
 
 
 async def _read_payload(value: _ValueHasher) -> None:

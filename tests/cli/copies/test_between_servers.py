@@ -352,6 +352,14 @@ def test_suggestions_are_equal_in_any_order(servers):
     assert differences(a, b) == dict.fromkeys(changes, "value")
 
 
+def test_a_top_k_with_the_empty_string_is_equal_to_its_copy(servers):
+    a, b = servers["shoal"], servers["redis"]
+    a.ask("TOPK.RESERVE", "top", 3)
+    a.ask("TOPK.ADD", "top", "", "a")
+    copy(a, b)
+    assert differences(a, b) == {}
+
+
 def test_large_values_are_never_read_whole(servers, monkeypatch):
     a, b = servers["redis"], servers["shoal"]
     write(
