@@ -19,7 +19,9 @@ from typing import Literal
 from shoal.cli.errors import ReplyError
 from shoal.cli.migration.value_comparison import call_asking
 from shoal.cli.network.client import Client, Command
+from shoal.cli.network.replies import Reply
 from shoal.cluster.slots import key_slot
+from shoal.support.error_texts import KnownError
 
 PREFIX = "shoal-conflict:"
 _TAGS_FOR_ALL_SLOTS = 110_000
@@ -47,16 +49,34 @@ async def set_aside(
     for each in conflicts:
         commands += [("SET", each.saved_as, ""), (how, each.key, each.saved_as, *replace)]
     replies = await call_asking(node, commands)
+    placeholders = replies[::2]
+    outcomes = replies[1::2]
+    for index, outcome in enumerate(outcomes):
+        if isinstance(outcome, ReplyError) and KnownError.MODULE_CANNOT_COPY.matches(outcome):
+            outcomes[index] = await _copy_by_dump(node, conflicts[index])
     unused: list[Command] = []
-    for each, reply in zip(conflicts, replies[1::2], strict=True):
+    for each, reply in zip(conflicts, outcomes, strict=True):
         if reply in (b"OK", 1):
             saved.append(each)
         else:
             unused.append(("DEL", each.saved_as))
     await call_asking(node, unused)
-    for reply in replies:
+    for reply in (*placeholders, *outcomes):
         if isinstance(reply, ReplyError) and reply.code != "TRYAGAIN":
             raise ReplyError(f"{node.address} cannot keep the second value of a key: {reply}")
+
+
+async def _copy_by_dump(node: Client, conflict: Conflict) -> Reply:
+    """Copy a value whose module does not support COPY. Like COPY, this returns 0 if the key is gone."""
+    ttl_ms, payload = await call_asking(node, [("PTTL", conflict.key), ("DUMP", conflict.key)])
+    for reply in (ttl_ms, payload):
+        if isinstance(reply, ReplyError):
+            return reply
+    if not (isinstance(ttl_ms, int) and isinstance(payload, bytes)):
+        return 0
+    restore = ("RESTORE", conflict.saved_as, 0 if ttl_ms < 0 else max(ttl_ms, 1), payload, "REPLACE")
+    (reply,) = await call_asking(node, [restore])
+    return reply
 
 
 def _new_name(key: bytes) -> bytes:

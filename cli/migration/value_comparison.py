@@ -1,7 +1,11 @@
 """Compare a key's value on two nodes, after a move or a copy finds that the key exists on the target.
 
-DUMP payloads cannot be compared. They include the format version and the encoding, which differ between Redis
-7, Redis 8, Valkey and Shoal for the same value. So we compare what clients can read.
+The caller drops one of two equal values. So whatever cannot be read counts as different.
+
+DUMP payloads of the core types cannot be compared. They include the format version and the encoding, which
+differ between Redis 7, Redis 8, Valkey and Shoal for the same value. DEBUG DIGEST-VALUE omits too much: a
+stream's groups, the times at which fields expire, and on Redis all of a module's value. So we compare what
+clients can read.
 """
 
 from __future__ import annotations
@@ -9,17 +13,17 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from shoal.cli.errors import ReplyError
+from shoal.cli.network.asking import AskingClient
 from shoal.cli.network.client import Client, Command
 from shoal.cli.network.replies import Reply
+from shoal.cli.values.digests import read_any_digest
 from shoal.cli.values.whole_values import length_command, reader_for
+from shoal.support.error_texts import KnownError
 
 _VALUES_AT_ONCE = 64
-_FULLY_DIGESTED = (b"string", b"list", b"set", b"zset")
-"""The types whose DEBUG DIGEST-VALUE covers the whole value.
 
-It omits a stream's groups, an array's cursor and the times at which a hash's fields expire. Redis gives all
-values of a module's type the same digest, unless the module computes one.
-"""
+_Types = dict[bytes, bytes]
+"""Keys, each with its reply to TYPE."""
 
 
 async def find_differing(first: Client, second: Client, keys: Sequence[bytes]) -> list[bytes]:
@@ -30,60 +34,43 @@ async def find_differing(first: Client, second: Client, keys: Sequence[bytes]) -
 async def compare_values(first: Client, second: Client, keys: Sequence[bytes]) -> dict[bytes, bool]:
     """Return whether each key has the same value on both nodes. Keys on only one node are left out.
 
-    DEBUG DIGEST-VALUE avoids transferring some of the values, but most servers refuse DEBUG. The other types
-    are not even offered to it, because Redis may never finish the digest of a sparse array.
+    The nodes are asked in turn. Otherwise, the loss of one would cancel the other's call and break its link.
     """
-    kinds = [await call_asking(node, [("TYPE", key) for key in keys]) for node in (first, second)]
-    plain = [
-        key
-        for key, mine, theirs in zip(keys, *kinds, strict=True)
-        if mine == theirs and mine in _FULLY_DIGESTED
-    ]
-    digests = [await _digests(node, plain) for node in (first, second)]
-    alike = {key for key, mine, theirs in zip(plain, *digests, strict=True) if mine and mine == theirs}
-    doubtful = [key for key in keys if key not in alike]
-    outcomes = {key: True for key in keys if key in alike}
-    for start in range(0, len(doubtful), _VALUES_AT_ONCE):
-        outcomes |= await _compare(first, second, doubtful[start : start + _VALUES_AT_ONCE])
+    first.accept_large_replies()
+    second.accept_large_replies()
+    outcomes: dict[bytes, bool] = {}
+    for start in range(0, len(keys), _VALUES_AT_ONCE):
+        present, alike = await _compare_metadata(first, second, keys[start : start + _VALUES_AT_ONCE])
+        short, long = await _compare_lengths(first, second, alike)
+        equal = await _equal_as_a_whole(first, second, short)
+        equal |= await _equal_in_chunks(first, second, long)
+        outcomes |= {key: key in equal for key in present}
     return outcomes
 
 
-async def _digests(node: Client, keys: Sequence[bytes]) -> Sequence[Reply]:
-    """Return each value's digest, or None for each if the node refuses."""
-    if not keys:
-        return []
-    (reply,) = await node.call_many([("DEBUG", "DIGEST-VALUE", *keys)])
-    return reply if isinstance(reply, list) and len(reply) == len(keys) else [None] * len(keys)
+async def _compare_metadata(
+    first: Client, second: Client, keys: Sequence[bytes]
+) -> tuple[list[bytes], _Types]:
+    """Return the keys that both nodes have, and those of them that agree in type and in having an expiry."""
+    in_first = await _metadata(first, keys)
+    in_second = await _metadata(second, keys)
+    present = []
+    alike = {}
+    for key, (kind, ttl), (other_kind, other_ttl) in zip(keys, in_first, in_second, strict=True):
+        if _is_missing(kind) or _is_missing(other_kind):
+            continue
+        present.append(key)
+        if not (isinstance(kind, bytes) and isinstance(ttl, int) and isinstance(other_ttl, int)):
+            continue
+        if kind == other_kind and (ttl == -1) == (other_ttl == -1):
+            alike[key] = kind
+    return present, alike
 
 
-async def _compare(first: Client, second: Client, keys: Sequence[bytes]) -> dict[bytes, bool]:
-    """Compare the values by reading them. Those that are too long to read count as different.
-
-    The nodes are asked in turn. Otherwise, the loss of one would cancel the other's call and break its link.
-    """
-    both = [first, second]
-    metadata = [await _metadata(node, keys) for node in both]
-    present = [
-        (key, mine, theirs)
-        for key, mine, theirs in zip(keys, *metadata, strict=True)
-        if not (_is_missing(mine[0]) or _is_missing(theirs[0]))
-    ]
-    alike = [(key, mine[0]) for key, mine, theirs in present if mine == theirs]
-    lengths = [await _lengths(node, alike) for node in both]
-    alike = [
-        each
-        for each, mine, theirs in zip(alike, *lengths, strict=True)
-        if mine is not None and mine == theirs
-    ]
-    contents = [await _contents(node, alike) for node in both]
-    equal = {key for (key, _), mine, theirs in zip(alike, *contents, strict=True) if mine == theirs}
-    for key, kind in alike:
-        if kind in (b"hash", b"array") and key in equal:
-            read_details = _field_expiries if kind == b"hash" else _cursor
-            details = [await read_details(node, key) for node in both]
-            if details[0] != details[1]:
-                equal.remove(key)
-    return {key: key in equal for key, _, _ in present}
+async def _metadata(node: Client, keys: Sequence[bytes]) -> list[tuple[Reply, Reply]]:
+    """Return each key's replies to TYPE and PTTL."""
+    replies = await call_asking(node, [command for key in keys for command in (("TYPE", key), ("PTTL", key))])
+    return list(zip(replies[::2], replies[1::2], strict=True))
 
 
 def _is_missing(kind: Reply) -> bool:
@@ -94,44 +81,87 @@ def _is_missing(kind: Reply) -> bool:
     return kind == b"none" or (isinstance(kind, ReplyError) and kind.code == "ASK")
 
 
-async def _metadata(node: Client, keys: Sequence[bytes]) -> list[tuple[Reply, bool]]:
-    """Return each key's type, and whether it has no expiry."""
-    replies = await call_asking(node, [command for key in keys for command in (("TYPE", key), ("PTTL", key))])
-    return [(kind, expiry == -1) for kind, expiry in zip(replies[::2], replies[1::2], strict=True)]
+async def _compare_lengths(first: Client, second: Client, types: _Types) -> tuple[_Types, _Types]:
+    """Return the keys whose values are equally long: those to read whole, and those to read in chunks."""
+    commands = [(length_command(kind), key) for key, kind in types.items()]
+    in_first = await call_asking(first, commands)
+    in_second = await call_asking(second, commands)
+    short = {}
+    long = {}
+    for (key, kind), length, other_length in zip(types.items(), in_first, in_second, strict=True):
+        if not isinstance(length, int) or length != other_length:
+            continue
+        if length <= reader_for(kind).longest:
+            short[key] = kind
+        else:
+            long[key] = kind
+    return short, long
 
 
-async def _lengths(node: Client, keys: Sequence[tuple[bytes, Reply]]) -> list[int | None]:
-    """Return each value's length, or None if it is too long. The length of an unknown type is 1."""
-    replies = await call_asking(node, [(length_command(kind), key) for key, kind in keys])
-    return [
-        reply if isinstance(reply, int) and reply <= reader_for(kind).longest else None
-        for reply, (_, kind) in zip(replies, keys, strict=True)
-    ]
+async def _equal_as_a_whole(first: Client, second: Client, types: _Types) -> set[bytes]:
+    """Return the keys with equal values. Each value is read in one reply."""
+    in_first = await _contents(first, types)
+    in_second = await _contents(second, types)
+    equal = set()
+    for (key, kind), mine, theirs in zip(types.items(), in_first, in_second, strict=True):
+        if mine == theirs and await _details(first, key, kind) == await _details(second, key, kind):
+            equal.add(key)
+    return equal
 
 
-async def _contents(node: Client, keys: Sequence[tuple[bytes, Reply]]) -> list[object]:
-    """Read the values in a canonical form. A malformed reply compares unequal to everything."""
-    replies = await call_asking(node, [reader_for(kind).command(key) for key, kind in keys])
+async def _equal_in_chunks(first: Client, second: Client, types: _Types) -> set[bytes]:
+    """Return the keys with equal values. Each value is read in chunks, and only its digest is kept."""
+    equal = set()
+    for key, kind in types.items():
+        try:
+            mine = await read_any_digest(AskingClient(first), key, kind)
+            theirs = await read_any_digest(AskingClient(second), key, kind)
+        except ReplyError:
+            continue
+        if mine and mine == theirs:
+            equal.add(key)
+    return equal
+
+
+async def _contents(node: Client, types: _Types) -> list[object]:
+    """Read the values in a canonical form."""
+    replies = await call_asking(node, [reader_for(kind).command(key) for key, kind in types.items()])
     contents: list[object] = []
-    for (_, kind), reply in zip(keys, replies, strict=True):
+    for kind, reply in zip(types.values(), replies, strict=True):
         try:
             contents.append(reader_for(kind).normalize(reply))
         except (KeyError, TypeError, ValueError):
-            contents.append(object())
+            contents.append(_unreadable())
     return contents
+
+
+async def _details(node: Client, key: bytes, kind: bytes) -> object:
+    """Read the part of a value that `_contents` omits: the expiries of fields, or an array's cursor."""
+    if kind == b"hash":
+        return await _field_expiries(node, key)
+    if kind == b"array":
+        (cursor,) = await call_asking(node, [("ARNEXT", key)])
+        return _unreadable() if isinstance(cursor, ReplyError) else cursor
+    return None
 
 
 async def _field_expiries(node: Client, key: bytes) -> object:
     """Return the expiry of each hash field that has one. A server without HPEXPIRETIME has none."""
     (names,) = await call_asking(node, [("HKEYS", key)])
-    fields = [name for name in names if isinstance(name, bytes)] if isinstance(names, list) else []
+    if not isinstance(names, list):
+        return _unreadable()
+    fields = [name for name in names if isinstance(name, bytes)]
     (times,) = await call_asking(node, [("HPEXPIRETIME", key, "FIELDS", len(fields), *fields)])
-    known = zip(fields, times, strict=False) if isinstance(times, list) else ()
-    return {field: time for field, time in known if time != -1}
+    if isinstance(times, ReplyError) and KnownError.UNKNOWN_COMMAND.matches(times):
+        return {}
+    if not isinstance(times, list) or len(times) != len(fields):
+        return _unreadable()
+    return {field: time for field, time in zip(fields, times, strict=True) if time != -1}
 
 
-async def _cursor(node: Client, key: bytes) -> object:
-    return await call_asking(node, [("ARNEXT", key)])
+def _unreadable() -> object:
+    """Return a stand-in for a value that could not be read. It is unequal to everything."""
+    return object()
 
 
 async def call_asking(node: Client, commands: Sequence[Command]) -> list[Reply]:

@@ -78,7 +78,7 @@ class TypeReader(NamedTuple):
 
     length_command: str
     longest: int
-    """The length above which no value fits in a reply."""
+    """The length above which a value is read in chunks."""
     command: Callable[[bytes], Command]
     normalize: Callable[[Reply], object] = _unchanged
 

@@ -46,6 +46,7 @@ class KnownError(Enum):
     PAYLOAD_VERSION = r"^ERR DUMP payload version"
     PAYLOAD_FORMAT = r"^ERR (Bad data format|Unsupported)"
     LIBRARY_TOO_SLOW = r"FUNCTION LOAD timeout"
+    MODULE_CANNOT_COPY = r"not supported for this module key"
     IMPORT_OUT_OF_MEMORY = r"\(OOM\)"
 
     # Earlier releases of Shoal match these too, so their wording cannot change.

@@ -1,4 +1,4 @@
-"""Comparing a module's value on two nodes that refuse DEBUG."""
+"""Comparing a module's value on two nodes."""
 
 from __future__ import annotations
 
@@ -16,6 +16,9 @@ class Holder:
     def __init__(self, string, number=1):
         payload = seal(b"\7%b\5%b\2%c\0" % (encode_id("MBbloom--", 4), string, number))
         self._replies = {"TYPE": b"MBbloom--", "PTTL": -1, "EXISTS": 1, "DUMP": payload}
+
+    def accept_large_replies(self):
+        pass
 
     async def call_many(self, commands):
         return [self._replies.get(name) for name, *_ in commands]
