@@ -352,6 +352,14 @@ def test_suggestions_are_equal_in_any_order(servers):
     assert differences(a, b) == dict.fromkeys(changes, "value")
 
 
+def test_a_t_digest_with_one_observation_is_equal_to_its_copy(servers):
+    a, b = servers["redis"], servers["shoal"]
+    write(a, dict.fromkeys(["equal", "other"], "TDIGEST.CREATE @; TDIGEST.ADD @ 5"))
+    copy(a, b)
+    write(b, {"other": "TDIGEST.ADD @ 5"})
+    assert differences(a, b) == {"other": "value"}
+
+
 def test_a_top_k_with_the_empty_string_is_equal_to_its_copy(servers):
     a, b = servers["shoal"], servers["redis"]
     a.ask("TOPK.RESERVE", "top", 3)
