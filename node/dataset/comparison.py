@@ -38,8 +38,8 @@ class Verdict(Enum):
 
     SAME = auto()
     DIFFERENT = auto()
-    REPLACEABLE = auto()
-    """It may be the copy, or an inferior key of the target's own. Overwriting it is right in both cases."""
+    UNDECIDED = auto()
+    """It may be the copy, or a key of the target's own. Ours must stay, and is still in doubt."""
 
 
 class KeyContents(NamedTuple):
@@ -52,16 +52,16 @@ class KeyContents(NamedTuple):
 def compare_copy(sent: KeyContents, found: KeyContents, now_ms: int) -> Verdict:
     """Compare the key that was sent with the one that was found on the target.
 
-    If the target's TTL is unknown, an equal value gets the longer life: a permanent key replaces it, and an
-    expiring key leaves it as it is.
+    If the target's TTL is unknown, an equal value is the same only if ours expires. A permanent key must not
+    be given up for one that may expire.
     """
     if found.expires is not None and found.expires != sent.expires:
         return Verdict.DIFFERENT
     if _are_equal(sent.value, found.value, now_ms + CLOCK_SKEW_MS):
         may_expire_early = found.expires is None and not sent.expires
-        return Verdict.REPLACEABLE if may_expire_early else Verdict.SAME
+        return Verdict.UNDECIDED if may_expire_early else Verdict.SAME
     if _is_reduced_copy(sent.value, found.value):
-        return Verdict.REPLACEABLE
+        return Verdict.UNDECIDED
     return Verdict.DIFFERENT
 
 
@@ -71,9 +71,8 @@ def _are_equal(sent: Value, found: Value, cutoff_ms: int) -> bool:
     if type_of(found) is not value_type:
         return False
     if value_type is HASH:
-        return _live_fields(cast(HashValue, sent), cutoff_ms) == _live_fields(
-            cast(HashValue, found), cutoff_ms
-        )
+        sent_fields = _live_fields(cast(HashValue, sent), cutoff_ms)
+        return sent_fields == _live_fields(cast(HashValue, found), cutoff_ms)
     if isinstance(sent, Stream):
         return _are_equal_streams(sent, cast(Stream, found), cutoff_ms)
     if isinstance(sent, ModuleValue):

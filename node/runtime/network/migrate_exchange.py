@@ -12,8 +12,7 @@ without cluster support, lists the command too, but refuses it, and then gets RE
 A connection may break after the target has stored keys but before it confirms them. The keys would then exist
 on both nodes, clients would keep writing to them here, and the right values would be unknown. So unconfirmed
 keys are resent once on a new connection, while writes to them are still blocked. A key that already exists on
-the target counts as restored if DUMP and PTTL show that it is a copy (`node/dataset/comparison.py`). If they
-leave that open, but overwriting it loses nothing, it is sent once more with REPLACE.
+the target counts as restored if DUMP and PTTL show that it is a copy (`node/dataset/comparison.py`).
 
 A key is *in doubt* if an unanswered MIGRATE may have left a copy of it on the target. Once it is deleted
 here, it is a *tombstone* (`node/server/cluster/doubt_log.py`), which travels as a RESTORE that has already
@@ -155,13 +154,11 @@ class Exchange:
         self._awaited: deque[_Sent] = deque()
         """One entry for each outstanding reply."""
         self._refused: list[MovingKey] = []
-        """The keys of rejected batches and the replaceable keys, to be resent one by one."""
+        """The keys of rejected batches, to be resent one by one."""
         self._present: list[_ValueCheck] = []
         """Keys that already exist on the target, possibly from the first attempt."""
         self._expires_on_target: dict[bytes, bool] = {}
         """Whether each of these has a TTL there. The target's user may be allowed DUMP, but not PTTL."""
-        self._replaceable: set[bytes] = set()
-        """Those of them that are resent with REPLACE."""
         self._placeholders: list[bytes] = []
         """The keys whose placeholder the target has accepted, and that are yet to be deleted."""
         self._failed_to_send = False
@@ -212,7 +209,6 @@ class Exchange:
         self._refused.clear()
         self._present.clear()
         self._expires_on_target.clear()
-        self._replaceable.clear()
         self._placeholders.clear()
         self._failed_to_send = self._has_sent_keys = False
         request = self.request
@@ -315,8 +311,8 @@ class Exchange:
         assert self.link is not None
         command = self._restore_command
         for_valkey = self.link.reads_valkey_form
+        replace = self.request.replace
         for moving in keys:
-            replace = self.request.replace or moving.key in self._replaceable
             self._awaited.append(_Batch((moving,), for_valkey, bool(self.link.has_restore_keys)))
             if self.link.has_restore_keys:
                 yield encode_command(pack((moving,), replace=replace))
@@ -460,16 +456,13 @@ class Exchange:
         return True
 
     def _compare(self, check: _ValueCheck, reply: object) -> None:
-        """Handle the reply to DUMP: count the key as restored, resend it with REPLACE, or keep the error."""
+        """Handle the reply to DUMP: count our copy as restored, or else keep the error."""
         moving = check.moving
-        verdict = self._verdict_on(moving, reply) if isinstance(reply, bytes) else None
+        verdict = self._verdict_on(moving, reply) if isinstance(reply, bytes) else Verdict.UNDECIDED
         if verdict is Verdict.SAME:
             self.restored.append(moving.key)
-        elif verdict is Verdict.REPLACEABLE:
-            self._replaceable.add(moving.key)
-            self._refused.append(moving)
-        else:
-            self._error = self._error or check.refusal
+            return
+        self._error = self._error or check.refusal
         if verdict is Verdict.DIFFERENT:
             self._maybe_stored.discard(moving.key)  # that value is the target's own
 

@@ -9,6 +9,9 @@ from pathlib import Path
 import hiredis
 import pytest
 
+from shoal.node import builtin_commands
+from shoal.node.dataset.comparison import KeyContents, Verdict, compare_copy
+from shoal.node.persistence.dump_payload import restore
 from tests.peers import REDIS7_SERVER, REDIS88_SERVER, STACK88_SERVER, VALKEY9_SERVER, needs
 from tests.processes.migration.lossy_relay import LossyRelay
 from tests.processes.nodes import HOST, SHOAL, Node, running_node
@@ -45,12 +48,15 @@ OF_MODULES = {
     "cuckoo filter": "CF.ADD k a",
     "count-min sketch": "CMS.INITBYDIM k 9 3; CMS.INCRBY k a 3",
     "top-k": "TOPK.RESERVE k 2 2 2 0.9; TOPK.ADD k a b c d a",
-    "top-k with a zero byte": "TOPK.RESERVE k 2; TOPK.ADD k a\0b",
     "t-digest": "TDIGEST.CREATE k; TDIGEST.ADD k 1",
-    "series with a rule": RULE,
-    "destination of a rule": "TS.CREATE k; TS.CREATE other; TS.CREATERULE other k AGGREGATION avg 10",
+    "series": "TS.ADD k 1 1 LABELS room hall",
     "vector set": "VADD k REDUCE 2 VALUES 3 1 2 3 a",
     "suggestions": "FT.SUGADD k Hello 0.1 PAYLOAD x",
+}
+REDUCED_BY_REDIS = {
+    "top-k with a zero byte": "TOPK.RESERVE k 2; TOPK.ADD k a\0b",
+    "series with a rule": RULE,
+    "destination of a rule": "TS.CREATE k; TS.CREATE other; TS.CREATERULE other k AGGREGATION avg 10",
 }
 FIELDS = {"expiring field": EXPIRING_FIELD}
 COPIES: dict[Path | None, dict[str, str]] = {
@@ -174,33 +180,46 @@ def test_a_series_keeps_its_rule_although_the_target_had_the_same_samples(server
     target = servers.emptied("target")
     run(source, RULE)
     run(target, "TS.ADD k 1 1")
-    sent = source.ask("DUMP", "k")
-    assert migrate_with_lost_reply(source, target) == "OK"
-    assert target.ask("DUMP", "k") == sent
+    before = [node.ask("DUMP", "k") for node in (source, target)]
+    assert "BUSYKEY" in migrate_with_lost_reply(source, target)
+    assert [node.ask("DUMP", "k") for node in (source, target)] == before
+
+
+@needs(STACK88_SERVER)
+@pytest.mark.parametrize("commands", REDUCED_BY_REDIS.values(), ids=REDUCED_BY_REDIS)
+def test_a_copy_that_redis_has_reduced_is_undecided(servers: Servers, commands: str) -> None:
+    source = servers.emptied("source")
+    target = servers.emptied("target", STACK88_SERVER)
+    run(source, commands)
+    assert "BUSYKEY" in migrate_with_lost_reply(source, target)
+    builtin_commands.load()  # it registers the modules' types
+    payloads = [node.ask("DUMP", "k").encode(errors="surrogateescape") for node in (source, target)]
+    sent, found = (KeyContents(restore(payload), expires=False) for payload in payloads)
+    assert compare_copy(sent, found, now_ms=0) is Verdict.UNDECIDED
 
 
 @pytest.mark.parametrize(
     "program", [pytest.param(None, id="Shoal"), pytest.param(REDIS7_SERVER, marks=needs(REDIS7_SERVER))]
 )
 @pytest.mark.parametrize(
-    ("ours", "theirs", "expires"),
+    ("ours", "theirs", "moves"),
     [
         ("SET k a", "PING", False),
-        ("SET k a EX 9999", "PING", True),
         ("SET k a", "SET k a EX 9999", False),
-        ("SET k a EX 9999", "SET k a", False),
+        ("SET k a EX 9999", "PING", True),
+        ("SET k a EX 9999", "SET k a", True),
     ],
 )
-def test_without_pttl_an_equal_value_moves_and_expires_only_if_both_did(
-    servers: Servers, program: Path | None, ours: str, theirs: str, expires: bool
+def test_without_pttl_only_an_expiring_key_gives_way_to_an_equal_one(
+    servers: Servers, program: Path | None, ours: str, theirs: str, moves: bool
 ) -> None:
     source = servers.emptied("source")
     target = servers.emptied("target", program)
     run(source, ours)
     run(target, f"{theirs}; ACL SETUSER mover on >secret ~* +select +restore +dump")
-    assert migrate_with_lost_reply(source, target, "AUTH2", "mover", "secret") == "OK"
-    assert (source.ask("EXISTS", "k"), target.ask("GET", "k")) == (0, "a")
-    assert (target.ask("PTTL", "k") > 0) == expires
+    reply = migrate_with_lost_reply(source, target, "AUTH2", "mover", "secret")
+    assert reply == "OK" if moves else "BUSYKEY" in reply
+    assert (source.ask("GET", "k"), target.ask("GET", "k")) == (None if moves else "a", "a")
 
 
 def test_without_pttl_a_different_value_is_not_overwritten(servers: Servers) -> None:
