@@ -189,8 +189,8 @@ def _conflict_error(route: Route, slot: int, keys: Sequence[bytes]) -> ReplyErro
     more = [f"... and {len(keys) - _KEYS_NAMED} more"] if len(keys) > _KEYS_NAMED else []
     return ReplyError(
         f"slot {slot}, {route.source.address} to {route.target.address}: BUSYKEY, {count(len(keys), 'key')} "
-        "with different values on the two nodes; run again with --replace to overwrite the "
-        "target's by the source's, or run shoal fix to keep both",
+        "with different values on the two nodes, or with values that the user may not read; "
+        "run again with --replace to overwrite the target's by the source's, or run shoal fix to keep both",
         [*(f"- {text_of(key)}" for key in keys[:_KEYS_NAMED]), *more],
     )
 

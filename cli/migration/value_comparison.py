@@ -17,7 +17,7 @@ from shoal.cli.network.asking import AskingClient
 from shoal.cli.network.client import Client, Command
 from shoal.cli.network.replies import Reply
 from shoal.cli.values.digests import read_any_digest
-from shoal.cli.values.whole_values import length_command, reader_for
+from shoal.cli.values.whole_values import has_length, length_command, reader_for
 from shoal.support.error_texts import KnownError
 
 _VALUES_AT_ONCE = 64
@@ -42,8 +42,9 @@ async def compare_values(first: Client, second: Client, keys: Sequence[bytes]) -
     for start in range(0, len(keys), _VALUES_AT_ONCE):
         present, alike = await _compare_metadata(first, second, keys[start : start + _VALUES_AT_ONCE])
         short, long = await _compare_lengths(first, second, alike)
-        equal = await _equal_as_a_whole(first, second, short)
-        equal |= await _equal_in_chunks(first, second, long)
+        equal = await _equal_in_chunks(first, second, long)
+        for batch in _batches(short):
+            equal |= await _equal_as_a_whole(first, second, batch)
         outcomes |= {key: key in equal for key in present}
     return outcomes
 
@@ -96,6 +97,13 @@ async def _compare_lengths(first: Client, second: Client, types: _Types) -> tupl
         else:
             long[key] = kind
     return short, long
+
+
+def _batches(types: _Types) -> list[_Types]:
+    """Group the keys for pipelines. A value of unknown size, such as a module's, is read alone."""
+    measured = {key: kind for key, kind in types.items() if has_length(kind)}
+    alone = [{key: kind} for key, kind in types.items() if key not in measured]
+    return [measured, *alone]
 
 
 async def _equal_as_a_whole(first: Client, second: Client, types: _Types) -> set[bytes]:

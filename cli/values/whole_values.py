@@ -6,9 +6,10 @@ from collections.abc import Callable
 from typing import NamedTuple
 
 from shoal.cli.network.client import Command
-from shoal.cli.network.replies import Limits, Reply
+from shoal.cli.network.replies import Reply
 
-_LIMITS = Limits()
+_MOST_BYTES = 1 << 20
+_MOST_ELEMENTS = 10_000
 
 
 def _unchanged(reply: Reply) -> object:
@@ -84,16 +85,14 @@ class TypeReader(NamedTuple):
 
 
 _READERS = {
-    b"string": TypeReader("STRLEN", _LIMITS.bulk, lambda key: ("GET", key)),
-    b"list": TypeReader("LLEN", _LIMITS.elements, lambda key: ("LRANGE", key, 0, -1)),
-    b"set": TypeReader("SCARD", _LIMITS.elements, lambda key: ("SMEMBERS", key), _members),
-    b"hash": TypeReader("HLEN", _LIMITS.elements // 2, lambda key: ("HGETALL", key), _pairs),
-    b"zset": TypeReader(
-        "ZCARD", _LIMITS.elements // 2, lambda key: ("ZRANGE", key, 0, -1, "WITHSCORES"), _scores
-    ),
-    b"array": TypeReader("ARCOUNT", _LIMITS.elements // 3, lambda key: ("ARSCAN", key, 0, (1 << 64) - 2)),
+    b"string": TypeReader("STRLEN", _MOST_BYTES, lambda key: ("GET", key)),
+    b"list": TypeReader("LLEN", _MOST_ELEMENTS, lambda key: ("LRANGE", key, 0, -1)),
+    b"set": TypeReader("SCARD", _MOST_ELEMENTS, lambda key: ("SMEMBERS", key), _members),
+    b"hash": TypeReader("HLEN", _MOST_ELEMENTS, lambda key: ("HGETALL", key), _pairs),
+    b"zset": TypeReader("ZCARD", _MOST_ELEMENTS, lambda key: ("ZRANGE", key, 0, -1, "WITHSCORES"), _scores),
+    b"array": TypeReader("ARCOUNT", _MOST_ELEMENTS, lambda key: ("ARSCAN", key, 0, (1 << 64) - 2)),
     b"stream": TypeReader(
-        "XLEN", _LIMITS.elements // 5, lambda key: ("XINFO", "STREAM", key, "FULL", "COUNT", 0), _stream
+        "XLEN", _MOST_ELEMENTS, lambda key: ("XINFO", "STREAM", key, "FULL", "COUNT", 0), _stream
     ),
 }
 _ANY_TYPE = TypeReader("EXISTS", 1, lambda key: ("DUMP", key), _payload)
@@ -103,6 +102,11 @@ _ANY_TYPE = TypeReader("EXISTS", 1, lambda key: ("DUMP", key), _payload)
 def length_command(kind: Reply) -> str:
     """Return the command that counts the elements of a value, given the reply to TYPE."""
     return reader_for(kind).length_command
+
+
+def has_length(kind: bytes) -> bool:
+    """Whether `length_command` tells how large a value of this type is."""
+    return kind in _READERS
 
 
 def reader_for(kind: Reply) -> TypeReader:
