@@ -6,7 +6,7 @@ server, which is more than DEBUG DIGEST covers, and ignore the rest:
 
 - Hash fields and the messages of idempotent producers that may have expired since they were sent.
 - A stream's idle times, and the counters behind its lag, which servers estimate.
-- The length of the key's TTL. It is sent as a duration, so it ends later on the target.
+- The exact end of the key's TTL. It is sent as a duration, so it ends a little later on the target.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from shoal.node.dataset.types.stream_groups import ConsumerGroup
 from shoal.node.dataset.types.stream_ids import SEQUENCE_BITS
 from shoal.node.dataset.types.stream_producers import DEFAULT_LIMITS
 from shoal.node.dataset.types.streams import Stream
-from shoal.node.dataset.types.values import HASH, Value, type_of
+from shoal.node.dataset.types.values import HASH, SORTED_SET, Value, type_of
 
 if TYPE_CHECKING:
     from shoal.node.dataset.array_type import ArrayValue
@@ -43,33 +43,40 @@ class Verdict(Enum):
 
 
 class KeyContents(NamedTuple):
-    """A key's value, and whether it has a TTL. `expires` is None if the server has refused to tell."""
+    """A key's value and its TTL, which is 0 for a permanent key, and None if the server refuses to tell."""
 
     value: Value
-    expires: bool | None
+    ttl_ms: int | None
 
 
-def compare_copy(sent: KeyContents, found: KeyContents, now_ms: int) -> Verdict:
-    """Compare the key that was sent with the one that was found on the target.
-
-    If the target's TTL is unknown, an equal value is the same only if ours expires. A permanent key must not
-    be given up for one that may expire.
-    """
-    if found.expires is not None and found.expires != sent.expires:
+def compare_copy(sent: KeyContents, found: KeyContents, now_ms: int, elapsed_ms: int = 0) -> Verdict:
+    """Compare the key that was sent `elapsed_ms` ago with the one that was found on the target."""
+    if type_of(found.value) is not type_of(sent.value):
         return Verdict.DIFFERENT
-    if _are_equal(sent.value, found.value, now_ms + CLOCK_SKEW_MS):
-        may_expire_early = found.expires is None and not sent.expires
-        return Verdict.UNDECIDED if may_expire_early else Verdict.SAME
-    if _is_reduced_copy(sent.value, found.value):
+    if not _are_equal(sent.value, found.value, now_ms + CLOCK_SKEW_MS):
+        return Verdict.UNDECIDED if _may_change_in_a_restore(sent.value) else Verdict.DIFFERENT
+    if sent.ttl_ms is None or found.ttl_ms is None:
         return Verdict.UNDECIDED
-    return Verdict.DIFFERENT
+    if bool(sent.ttl_ms) != bool(found.ttl_ms):
+        return Verdict.DIFFERENT
+    # Outside this range, it is the copy of an earlier MIGRATE, and a client has changed our TTL since.
+    shortest_ms = sent.ttl_ms - elapsed_ms - CLOCK_SKEW_MS
+    longest_ms = sent.ttl_ms + CLOCK_SKEW_MS
+    return Verdict.SAME if shortest_ms <= found.ttl_ms <= longest_ms else Verdict.UNDECIDED
+
+
+def _may_change_in_a_restore(value: Value) -> bool:
+    """Whether Redis or Valkey may store a value of this type with small changes.
+
+    They can turn a score of -0 into 0. Redis's modules round the numbers of JSON documents, drop the rules
+    of time series, and cut the items of a Top-K at a zero byte.
+    """
+    return type_of(value) is SORTED_SET or isinstance(value, ModuleValue)
 
 
 def _are_equal(sent: Value, found: Value, cutoff_ms: int) -> bool:
-    """Whether two values are equal, apart from the parts that expire by `cutoff_ms`."""
+    """Whether two values of one type are equal, apart from the parts that expire by `cutoff_ms`."""
     value_type = type_of(sent)
-    if type_of(found) is not value_type:
-        return False
     if value_type is HASH:
         sent_fields = _live_fields(cast(HashValue, sent), cutoff_ms)
         return sent_fields == _live_fields(cast(HashValue, found), cutoff_ms)
@@ -80,14 +87,6 @@ def _are_equal(sent: Value, found: Value, cutoff_ms: int) -> bool:
     if value_type.name == b"array":  # by name, because the type is imported on first use
         return _are_equal_arrays(cast("ArrayValue", sent), cast("ArrayValue", found))
     return contents_digest(sent) == contents_digest(found)  # it covers strings, lists, sets and sorted sets
-
-
-def _is_reduced_copy(sent: Value, found: Value) -> bool:
-    """Whether `found` is what remains of a module's value after a RESTORE on Redis."""
-    if not (isinstance(sent, ModuleValue) and isinstance(found, type(sent))):
-        return False
-    reduced = sent.restored_by_redis()
-    return reduced is not sent and _have_same_items(_module_items(reduced), _module_items(found))
 
 
 def _have_same_items(first: Iterable[object], second: Iterable[object]) -> bool:

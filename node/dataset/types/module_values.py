@@ -130,10 +130,6 @@ class ModuleValue(Saved):
         """Yield the contents by which MIGRATE recognizes its copy. Override it if `digest` omits any."""
         return self.digest()
 
-    def restored_by_redis(self) -> Self:
-        """Return the value itself, or a copy without the parts that Redis's module drops in a RESTORE."""
-        return self
-
     def check(self) -> None:
         """Raise an exception if an invariant is broken, for DEBUG CHECK-DATASET."""
         return

@@ -40,14 +40,6 @@ class TopK(counting_loops.HeavyKeeper, Sketch):
         copy.draws = self.draws
         return copy
 
-    def restored_by_redis(self) -> Self:
-        """Return a copy in which each name ends before its first zero byte."""
-        copy = self.copied()
-        for entry, name in enumerate(self.names):
-            if name is not None:
-                copy.set_name(entry, name.partition(b"\0")[0])
-        return copy
-
     def effort(self) -> int:
         """Estimate the work of `save`, in short items. A large value is saved in steps."""
         return super().effort() + len(self.names)

@@ -176,14 +176,6 @@ class Series(ModuleValue):
         """Yield the saved items without the series' name, for DEBUG DIGEST."""
         return islice(self.save(), 1, None)
 
-    def restored_by_redis(self) -> Self:
-        """Return a copy that is no end of any rule."""
-        series = self.copied()
-        series.source = None
-        series.rules = {}
-        series.recount()
-        return series
-
     def saved_version(self) -> int:
         """Return version 8 unless a rule counts NaN. It holds NaN samples too, and more servers read it."""
         return NAN_VERSION if any(bucket.counts_nan() for bucket in self.rules.values()) else 8

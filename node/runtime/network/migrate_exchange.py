@@ -157,8 +157,8 @@ class Exchange:
         """The keys of rejected batches, to be resent one by one."""
         self._present: list[_ValueCheck] = []
         """Keys that already exist on the target, possibly from the first attempt."""
-        self._expires_on_target: dict[bytes, bool] = {}
-        """Whether each of these has a TTL there. The target's user may be allowed DUMP, but not PTTL."""
+        self._target_ttls_ms: dict[bytes, int] = {}
+        """Their TTLs there, with 0 for none. The target's user may be allowed DUMP, but not PTTL."""
         self._placeholders: list[bytes] = []
         """The keys whose placeholder the target has accepted, and that are yet to be deleted."""
         self._failed_to_send = False
@@ -208,7 +208,7 @@ class Exchange:
         self._awaited.clear()
         self._refused.clear()
         self._present.clear()
-        self._expires_on_target.clear()
+        self._target_ttls_ms.clear()
         self._placeholders.clear()
         self._failed_to_send = self._has_sent_keys = False
         request = self.request
@@ -391,7 +391,7 @@ class Exchange:
             self._check_identity(reply)
         elif isinstance(sent, _ExpiryCheck):
             if isinstance(reply, int):
-                self._expires_on_target[sent.key] = reply != _NO_EXPIRY
+                self._target_ttls_ms[sent.key] = 0 if reply == _NO_EXPIRY else max(reply, 1)
         elif isinstance(sent, _ValueCheck):
             self._compare(sent, reply)
         elif isinstance(sent, _Batch) and is_error:
@@ -472,6 +472,8 @@ class Exchange:
             value = restore(payload)
         except CommandError:
             return Verdict.DIFFERENT
-        sent = KeyContents(moving.value, expires=bool(moving.ttl_ms))
-        found = KeyContents(value, self._expires_on_target.get(moving.key))
-        return compare_copy(sent, found, self.request.session.db.keyspace.now_ms)
+        database = self.request.session.db
+        sent = KeyContents(moving.value, moving.ttl_ms)
+        found = KeyContents(value, self._target_ttls_ms.get(moving.key))
+        elapsed_ms = max(moving.ttl_ms - database.remaining_ms(moving.key), 0)
+        return compare_copy(sent, found, database.keyspace.now_ms, elapsed_ms)

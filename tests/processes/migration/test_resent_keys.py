@@ -54,6 +54,7 @@ OF_MODULES = {
     "suggestions": "FT.SUGADD k Hello 0.1 PAYLOAD x",
 }
 REDUCED_BY_REDIS = {
+    "JSON number": "JSON.SET k $ 0.9900000000000001",
     "top-k with a zero byte": "TOPK.RESERVE k 2; TOPK.ADD k a\0b",
     "series with a rule": RULE,
     "destination of a rule": "TS.CREATE k; TS.CREATE other; TS.CREATERULE other k AGGREGATION avg 10",
@@ -71,6 +72,8 @@ COPIES: dict[Path | None, dict[str, str]] = {
 DIFFERENCES = {
     "TTL there": ("SET k a", "SET k a EX 9999"),
     "TTL here": ("SET k a EX 9999", "SET k a"),
+    "longer TTL here": ("SET k a EX 9999", "SET k a EX 999"),
+    "longer TTL there": ("SET k a EX 999", "SET k a EX 9999"),
     "time of a field": (EXPIRING_FIELD, f"HSET k a 1 b 2; HPEXPIREAT k {LATER_MS + 1} FIELDS 1 a"),
     "missing field": (EXPIRING_FIELD, "HSET k b 2"),
     "last ID": (f"{ENTRIES}; XSETID k 9-9", ENTRIES),
@@ -194,32 +197,23 @@ def test_a_copy_that_redis_has_reduced_is_undecided(servers: Servers, commands: 
     assert "BUSYKEY" in migrate_with_lost_reply(source, target)
     builtin_commands.load()  # it registers the modules' types
     payloads = [node.ask("DUMP", "k").encode(errors="surrogateescape") for node in (source, target)]
-    sent, found = (KeyContents(restore(payload), expires=False) for payload in payloads)
+    sent, found = (KeyContents(restore(payload), ttl_ms=0) for payload in payloads)
     assert compare_copy(sent, found, now_ms=0) is Verdict.UNDECIDED
 
 
 @pytest.mark.parametrize(
     "program", [pytest.param(None, id="Shoal"), pytest.param(REDIS7_SERVER, marks=needs(REDIS7_SERVER))]
 )
-@pytest.mark.parametrize(
-    ("ours", "theirs", "moves"),
-    [
-        ("SET k a", "PING", False),
-        ("SET k a", "SET k a EX 9999", False),
-        ("SET k a EX 9999", "PING", True),
-        ("SET k a EX 9999", "SET k a", True),
-    ],
-)
-def test_without_pttl_only_an_expiring_key_gives_way_to_an_equal_one(
-    servers: Servers, program: Path | None, ours: str, theirs: str, moves: bool
+@pytest.mark.parametrize("ours", ["SET k a", "SET k a EX 9999"])
+def test_without_pttl_a_key_does_not_give_way_to_an_equal_value(
+    servers: Servers, program: Path | None, ours: str
 ) -> None:
     source = servers.emptied("source")
     target = servers.emptied("target", program)
     run(source, ours)
-    run(target, f"{theirs}; ACL SETUSER mover on >secret ~* +select +restore +dump")
-    reply = migrate_with_lost_reply(source, target, "AUTH2", "mover", "secret")
-    assert reply == "OK" if moves else "BUSYKEY" in reply
-    assert (source.ask("GET", "k"), target.ask("GET", "k")) == (None if moves else "a", "a")
+    run(target, "SET k a EX 999; ACL SETUSER mover on >secret ~* +select +restore +dump")
+    assert "BUSYKEY" in migrate_with_lost_reply(source, target, "AUTH2", "mover", "secret")
+    assert (source.ask("GET", "k"), target.ask("GET", "k")) == ("a", "a")
 
 
 def test_without_pttl_a_different_value_is_not_overwritten(servers: Servers) -> None:

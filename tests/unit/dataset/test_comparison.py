@@ -24,7 +24,22 @@ AROUND_THE_EXPIRY = pytest.mark.parametrize(
 
 
 def verdict(sent: Value, found: Value, now_ms: int = 0) -> Verdict:
-    return compare_copy(KeyContents(sent, expires=False), KeyContents(found, expires=False), now_ms)
+    return compare_copy(KeyContents(sent, ttl_ms=0), KeyContents(found, ttl_ms=0), now_ms)
+
+
+@pytest.mark.parametrize(
+    ("found_ms", "expected"),
+    [
+        (0, Verdict.DIFFERENT),
+        (None, Verdict.UNDECIDED),
+        (7000 - CLOCK_SKEW_MS - 1, Verdict.UNDECIDED),
+        (7000 - CLOCK_SKEW_MS, Verdict.SAME),
+        (9000 + CLOCK_SKEW_MS, Verdict.SAME),
+        (9000 + CLOCK_SKEW_MS + 1, Verdict.UNDECIDED),
+    ],
+)
+def test_a_copy_has_the_ttl_that_was_sent_less_at_most_the_time_since(found_ms, expected) -> None:
+    assert compare_copy(KeyContents(b"a", 9000), KeyContents(b"a", found_ms), 0, elapsed_ms=2000) is expected
 
 
 @AROUND_THE_EXPIRY
