@@ -32,6 +32,7 @@ from tests.processes.launcher import SHOAL, Process, launch
 PATIENT_MS = 15_000
 """A `cluster-node-timeout` that no healthy node exceeds, even on a busy machine."""
 IMPATIENT_MS = 1000
+_REFUSAL_TO_EXIT = "Writing initial AOF, can't exit."
 
 
 def wait_until(condition: Callable[[], object], what: str, seconds: float = DEADLINE_SECONDS) -> None:
@@ -185,8 +186,10 @@ class Node:
     def stop(self) -> int:
         """Send SIGTERM and return the exit status. Fails if the process does not exit."""
         assert self.process is not None
-        self.process.terminate()
         try:
+            if self.command != SHOAL:
+                return self._stop_despite_refusals()
+            self.process.terminate()
             return self.process.wait(DEADLINE_SECONDS)
         except subprocess.TimeoutExpired:
             self.kill()
@@ -195,6 +198,19 @@ class Node:
             ) from None
         finally:
             self.process = None
+
+    def _stop_despite_refusals(self) -> int:
+        """Send SIGTERM, and again after each refusal. Redis and Shoal 0.4 refuse during their first AOF."""
+        assert self.process is not None
+        refusals = self.log.count(_REFUSAL_TO_EXIT)
+        self.process.terminate()
+        for _ in attempts(DEADLINE_SECONDS):
+            if (status := self.process.poll()) is not None:
+                return status
+            if self.log.count(_REFUSAL_TO_EXIT) > refusals:
+                refusals += 1
+                self.process.terminate()
+        raise subprocess.TimeoutExpired(self.command, DEADLINE_SECONDS)
 
     def kill(self) -> None:
         """Send SIGKILL if the process is running."""
