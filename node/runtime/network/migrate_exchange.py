@@ -467,11 +467,11 @@ class Exchange:
             self._maybe_stored.discard(moving.key)  # that value is the target's own
 
     def _verdict_on(self, moving: MovingKey, payload: bytes) -> Verdict:
-        """Compare a key with the target's payload for it. One that we cannot read is not ours."""
+        """Compare a key with the target's payload for it."""
         try:
             value = restore(payload)
         except CommandError:
-            return Verdict.DIFFERENT
+            return Verdict.UNDECIDED  # a newer server may dump our copy in a format that we cannot read
         database = self.request.session.db
         sent = KeyContents(moving.value, moving.ttl_ms)
         found = KeyContents(value, self._target_ttls_ms.get(moving.key))

@@ -15,6 +15,8 @@ class LossyRelay:
 
     def __init__(self, target: Node) -> None:
         self.drop_next_reply = False
+        self.replacements: dict[bytes, bytes] = {}
+        """Short byte strings, and what the proxy forwards instead."""
         self._target = target
         self._listening = socket.create_server((HOST, 0))
         self.port = self._listening.getsockname()[1]
@@ -47,4 +49,6 @@ class LossyRelay:
                     return
                 if not data:
                     return
+                for old, new in self.replacements.items():
+                    data = data.replace(old, new)
                 (source if ready is target else target).sendall(data)
