@@ -12,7 +12,8 @@ without cluster support, lists the command too, but refuses it, and then gets RE
 A connection may break after the target has stored keys but before it confirms them. The keys would then exist
 on both nodes, clients would keep writing to them here, and the right values would be unknown. So unconfirmed
 keys are resent once on a new connection, while writes to them are still blocked. A key that already exists on
-the target counts as restored if DUMP and PTTL show that it is a copy (`node/dataset/comparison.py`).
+the target counts as restored if DUMP and PTTL show that it is a copy (`node/dataset/comparison.py`). Each
+attempt sends the TTL that is left, and omits the keys that have expired, or it would revive them.
 
 A key is *in doubt* if an unanswered MIGRATE may have left a copy of it on the target. Once it is deleted
 here, it is a *tombstone* (`node/server/cluster/doubt_log.py`), which travels as a RESTORE that has already
@@ -74,6 +75,7 @@ class _Batch(NamedTuple):
     """The keys of one command."""
 
     keys: Sequence[MovingKey]
+    """With the TTLs that MIGRATE read."""
     has_valkey_form: bool = False
     """Whether hashes with expiring fields were sent in Valkey's encoding."""
     is_packed: bool = True
@@ -216,13 +218,15 @@ class Exchange:
         if request.credentials:
             commands.append(self._encode_control(_Control.AUTH, b"AUTH", *request.credentials))
         if link.database != request.database:
-            commands.append(self._encode_control(_Control.SELECT, b"SELECT", b"%d" % request.database))
+            commands.append(self._encode_select())
         if request.required_id:
             commands.append(self._encode_control(_Control.MYID, b"CLUSTER", b"MYID"))
         if self.is_cluster and link.has_restore_keys is None:
             commands.append(self._encode_control(_Control.COMMAND_INFO, b"COMMAND", b"INFO", RESTORE_KEYS))
         elif not request.required_id:
             commands += self._encode_unconfirmed()
+        if not commands:  # all keys have expired, but only a reply ends the exchange
+            commands.append(self._encode_select())
         self._send(commands)
 
     def advance(self) -> None:
@@ -242,8 +246,7 @@ class Exchange:
             pass
         elif not self._has_sent_keys:
             self._send(self._encode_unconfirmed())
-        elif self._refused:
-            refused = self._refused
+        elif refused := self._unexpired(self._refused):
             self._refused = []
             self._send(self._encode_singly(refused))
         elif self._present:
@@ -265,6 +268,27 @@ class Exchange:
     def timeout_error(self) -> TargetFailed:
         return TargetFailed(WRITE_ERROR if self._unsent else READ_ERROR)
 
+    # --- expiry ------------------------------------------------------------------------------------
+
+    def _elapsed_ms(self) -> int:
+        """Return the time since MIGRATE read the TTLs, on the clock by which the keys expire here."""
+        now_ms = self.request.session.db.keyspace.now_ms
+        return max(now_ms - self.request.started_ms, 0)
+
+    def _unexpired(self, keys: Sequence[MovingKey]) -> Sequence[MovingKey]:
+        """Return the keys that have not expired since then."""
+        elapsed_ms = self._elapsed_ms()
+        if not elapsed_ms:
+            return keys
+        return [moving for moving in keys if not moving.ttl_ms or moving.ttl_ms > elapsed_ms]
+
+    def _with_ttls_left(self, keys: Sequence[MovingKey]) -> Sequence[MovingKey]:
+        """Return unexpired keys with their TTLs as of now."""
+        elapsed_ms = self._elapsed_ms()
+        if not elapsed_ms:
+            return keys
+        return [MovingKey(key, ttl_ms - elapsed_ms if ttl_ms else 0, value) for key, ttl_ms, value in keys]
+
     # --- sending -----------------------------------------------------------------------------------
 
     def _encode_control(self, control: _Control, *argv: bytes) -> bytes:
@@ -272,13 +296,16 @@ class Exchange:
         self._awaited.append(control)
         return encode_command(argv)
 
+    def _encode_select(self) -> bytes:
+        return self._encode_control(_Control.SELECT, b"SELECT", b"%d" % self.request.database)
+
     def _encode_unconfirmed(self) -> list[bytes]:
-        """Encode the commands for all unconfirmed keys."""
+        """Encode the commands for all unconfirmed keys. One that has expired stays in doubt, if it is."""
         assert self.link is not None
         self._has_sent_keys = True
         done = set(self.restored)
         request = self.request
-        keys = [moving for moving in request.keys if moving.key not in done]
+        keys = self._unexpired([moving for moving in request.keys if moving.key not in done])
         commands = []
         if request.doubts and self.link.has_restore_keys:
             self._awaited.append(_Control.DOUBTS)
@@ -312,8 +339,8 @@ class Exchange:
         command = self._restore_command
         for_valkey = self.link.reads_valkey_form
         replace = self.request.replace
-        for moving in keys:
-            self._awaited.append(_Batch((moving,), for_valkey, bool(self.link.has_restore_keys)))
+        for original, moving in zip(keys, self._with_ttls_left(keys), strict=True):
+            self._awaited.append(_Batch((original,), for_valkey, bool(self.link.has_restore_keys)))
             if self.link.has_restore_keys:
                 yield encode_command(pack((moving,), replace=replace))
             else:
@@ -329,7 +356,8 @@ class Exchange:
         """Encode as few commands as possible."""
         parts = [keys[start : start + KEYS_PER_BATCH] for start in range(0, len(keys), KEYS_PER_BATCH)]
         self._awaited += map(_Batch, parts)
-        return [encode_command(pack(part, replace=self.request.replace)) for part in parts]
+        replace = self.request.replace
+        return [encode_command(pack(self._with_ttls_left(part), replace=replace)) for part in parts]
 
     def _encode_checks(self, present: Sequence[_ValueCheck]) -> Iterable[bytes]:
         """Encode a PTTL and a DUMP for each key that the target already has, to compare it with ours."""
@@ -472,8 +500,7 @@ class Exchange:
             value = restore(payload)
         except CommandError:
             return Verdict.UNDECIDED  # a newer server may dump our copy in a format that we cannot read
-        database = self.request.session.db
+        now_ms = self.request.session.db.keyspace.now_ms
         sent = KeyContents(moving.value, moving.ttl_ms)
         found = KeyContents(value, self._target_ttls_ms.get(moving.key))
-        elapsed_ms = max(moving.ttl_ms - database.remaining_ms(moving.key), 0)
-        return compare_copy(sent, found, database.keyspace.now_ms, elapsed_ms)
+        return compare_copy(sent, found, now_ms, self._elapsed_ms())

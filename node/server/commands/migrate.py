@@ -145,6 +145,7 @@ def migrate(
         database=target_database,
         timeout_ms=timeout_ms if timeout_ms > 0 else DEFAULT_TIMEOUT_MS,
         keys=moving,
+        started_ms=database.keyspace.now_ms,
         copy=copy,
         replace=replace,
         credentials=credentials,

@@ -219,6 +219,8 @@ class MigrateKeys:
     database: int
     timeout_ms: int
     keys: tuple[MovingKey, ...]
+    started_ms: int
+    """The Unix time from which the keys' TTLs count."""
     copy: bool = False
     replace: bool = False
     credentials: tuple[bytes, ...] = ()

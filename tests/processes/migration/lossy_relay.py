@@ -5,6 +5,7 @@ from __future__ import annotations
 import select
 import socket
 import threading
+from collections.abc import Callable
 from contextlib import suppress
 
 from tests.processes.nodes import HOST, Node
@@ -15,6 +16,7 @@ class LossyRelay:
 
     def __init__(self, target: Node) -> None:
         self.drop_next_reply = False
+        self.before_dropping: Callable[[], object] = lambda: None
         self.replacements: dict[bytes, bytes] = {}
         """Short byte strings, and what the proxy forwards instead."""
         self._target = target
@@ -46,6 +48,7 @@ class LossyRelay:
                 data = ready.recv(65536)
                 if ready is target and self.drop_next_reply:
                     self.drop_next_reply = False
+                    self.before_dropping()
                     return
                 if not data:
                     return

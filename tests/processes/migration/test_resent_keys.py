@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from pathlib import Path
 
@@ -12,6 +12,7 @@ import pytest
 from shoal.node import builtin_commands
 from shoal.node.dataset.comparison import KeyContents, Verdict, compare_copy
 from shoal.node.persistence.dump_payload import restore
+from tests.patience import attempts
 from tests.peers import REDIS7_SERVER, REDIS88_SERVER, STACK88_SERVER, VALKEY9_SERVER, needs
 from tests.processes.migration.lossy_relay import LossyRelay
 from tests.processes.nodes import HOST, SHOAL, Node, running_node
@@ -128,12 +129,15 @@ def run(node: Node, commands: str) -> None:
         node.ask(*command.split(" "))
 
 
-def migrate_with_lost_reply(source: Node, target: Node, *options: str) -> str:
+def migrate_with_lost_reply(
+    source: Node, target: Node, *options: str, meanwhile: Callable[[], object] = lambda: None
+) -> str:
     """Move the key `k` over a connection that breaks once. Return the reply or error as text."""
     with LossyRelay(target) as relay:
         # The connection is cached afterwards, so the reply that gets lost is not that to SELECT.
         source.ask("SET", "first", 1)
         source.ask("MIGRATE", HOST, relay.port, "first", 0, TIMEOUT_MS, *options)
+        relay.before_dropping = meanwhile
         relay.drop_next_reply = True
         try:
             return str(source.ask("MIGRATE", HOST, relay.port, "k", 0, TIMEOUT_MS, *options))
@@ -223,3 +227,26 @@ def test_without_pttl_a_different_value_is_not_overwritten(servers: Servers) -> 
     run(target, "SET k b; ACL SETUSER mover on >secret ~* +select +restore +dump")
     assert "BUSYKEY" in migrate_with_lost_reply(source, target, "AUTH2", "mover", "secret")
     assert (source.ask("GET", "k"), target.ask("GET", "k")) == ("a", "b")
+
+
+@pytest.mark.parametrize("options", [(), ("REPLACE",)], ids=["keep", "replace"])
+def test_a_key_that_has_expired_meanwhile_is_not_resent(servers: Servers, options: tuple[str, ...]) -> None:
+    def wait_for_expiry() -> None:
+        assert any(target.ask("EXISTS", "k") == 0 for _ in attempts())
+
+    source = servers.emptied("source")
+    target = servers.emptied("target")
+    run(source, "SET k 41 PX 2000")
+    assert migrate_with_lost_reply(source, target, *options, meanwhile=wait_for_expiry) == "OK"
+    assert target.ask("INCR", "k") == 1
+
+
+def test_a_resent_key_has_the_ttl_that_is_left(servers: Servers) -> None:
+    def wait_a_second() -> None:
+        assert any(target.ask("TTL", "k") < 9998 for _ in attempts())
+
+    source = servers.emptied("source")
+    target = servers.emptied("target")
+    run(source, "SET k a EX 9999")
+    assert migrate_with_lost_reply(source, target, "REPLACE", meanwhile=wait_a_second) == "OK"
+    assert 0 < target.ask("TTL", "k") <= 9998

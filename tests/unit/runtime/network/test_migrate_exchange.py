@@ -14,7 +14,7 @@ from tests.unit.server.client import World
 
 def test_the_replies_of_a_target_that_has_exited_count_although_sending_fails() -> None:
     keys = MovingKey(b"small", 0, b"value"), MovingKey(b"large", 0, World().server.rng.randbytes(2_000_000))
-    request = MigrateKeys(World().client().session, "target", 1, 0, 1000, keys)
+    request = MigrateKeys(World().client().session, "target", 1, 0, 1000, keys, started_ms=0)
     exchange = Exchange(request, lambda: 0.0, is_cluster=False, pads_listpacks=False)
     ours, theirs = socket.socketpair()
     with ours, theirs:
@@ -25,3 +25,22 @@ def test_the_replies_of_a_target_that_has_exited_count_although_sending_fails() 
         with pytest.raises(TargetFailed, match="writing"):
             exchange.advance()
     assert exchange.restored == [b"small"]
+
+
+def test_an_exchange_whose_keys_have_all_expired_ends_and_keeps_them_in_doubt() -> None:
+    session = World().client().session
+    keys = (MovingKey(b"brief", 5, b"value"),)
+    started_ms = session.db.keyspace.now_ms - 5
+    request = MigrateKeys(session, "target", 1, 0, 1000, keys, started_ms, is_repeat=True)
+    exchange = Exchange(request, lambda: 0.0, is_cluster=False, pads_listpacks=False)
+    ours, theirs = socket.socketpair()
+    with ours, theirs:
+        ours.setblocking(False)
+        cached = TargetLink(ours, ("target", 1))
+        cached.database = 0
+        exchange.begin(cached)
+        assert theirs.recv(1000) == b"*2\r\n$6\r\nSELECT\r\n$1\r\n0\r\n"
+        theirs.sendall(b"+OK\r\n")
+        exchange.advance()
+    assert exchange.is_done
+    assert (exchange.restored, exchange.unanswered) == ([], [b"brief"])
