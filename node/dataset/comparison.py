@@ -20,11 +20,12 @@ from typing import TYPE_CHECKING, NamedTuple, cast
 from shoal.node.dataset.digest import contents_digest
 from shoal.node.dataset.types.hashes import ExpiringHash, HashValue
 from shoal.node.dataset.types.module_values import Float32, ModuleValue, as_text
+from shoal.node.dataset.types.sorted_sets import SortedSet
 from shoal.node.dataset.types.stream_groups import ConsumerGroup
 from shoal.node.dataset.types.stream_ids import SEQUENCE_BITS
 from shoal.node.dataset.types.stream_producers import DEFAULT_LIMITS
 from shoal.node.dataset.types.streams import Stream
-from shoal.node.dataset.types.values import HASH, SORTED_SET, Value, type_of
+from shoal.node.dataset.types.values import HASH, Value, type_of
 
 if TYPE_CHECKING:
     from shoal.node.dataset.array_type import ArrayValue
@@ -53,25 +54,27 @@ def compare_copy(sent: KeyContents, found: KeyContents, now_ms: int, elapsed_ms:
     """Compare the key that was sent `elapsed_ms` ago with the one that was found on the target."""
     if type_of(found.value) is not type_of(sent.value):
         return Verdict.DIFFERENT
+    if found.ttl_ms is not None and bool(sent.ttl_ms) != bool(found.ttl_ms):
+        return Verdict.DIFFERENT
     if not _are_equal(sent.value, found.value, now_ms + CLOCK_SKEW_MS):
-        return Verdict.UNDECIDED if _may_change_in_a_restore(sent.value) else Verdict.DIFFERENT
+        return Verdict.UNDECIDED if _may_be_altered_copy(sent.value, found.value) else Verdict.DIFFERENT
     if sent.ttl_ms is None or found.ttl_ms is None:
         return Verdict.UNDECIDED
-    if bool(sent.ttl_ms) != bool(found.ttl_ms):
-        return Verdict.DIFFERENT
     # Outside this range, it is the copy of an earlier MIGRATE, and a client has changed our TTL since.
     shortest_ms = sent.ttl_ms - elapsed_ms - CLOCK_SKEW_MS
     longest_ms = sent.ttl_ms + CLOCK_SKEW_MS
     return Verdict.SAME if shortest_ms <= found.ttl_ms <= longest_ms else Verdict.UNDECIDED
 
 
-def _may_change_in_a_restore(value: Value) -> bool:
-    """Whether Redis or Valkey may store a value of this type with small changes.
+def _may_be_altered_copy(sent: Value, found: Value) -> bool:
+    """Whether a RESTORE on Redis or Valkey may have caused the difference between two values of one type.
 
     They can turn a score of -0 into 0. Redis's modules round the numbers of JSON documents, drop the rules
     of time series, and cut the items of a Top-K at a zero byte.
     """
-    return type_of(value) is SORTED_SET or isinstance(value, ModuleValue)
+    if isinstance(sent, SortedSet):
+        return _have_same_items(sent, cast(SortedSet, found))  # as numbers, -0 and 0 are equal
+    return isinstance(sent, ModuleValue)
 
 
 def _are_equal(sent: Value, found: Value, cutoff_ms: int) -> bool:

@@ -6,6 +6,7 @@ import pytest
 
 from shoal.node.dataset.comparison import CLOCK_SKEW_MS, KeyContents, Verdict, compare_copy
 from shoal.node.dataset.types.hashes import hash_of
+from shoal.node.dataset.types.sorted_sets import SortedSet
 from shoal.node.dataset.types.stream_groups import ConsumerGroup
 from shoal.node.dataset.types.stream_ids import make_id
 from shoal.node.dataset.types.stream_producers import new_producers
@@ -40,6 +41,22 @@ def verdict(sent: Value, found: Value, now_ms: int = 0) -> Verdict:
 )
 def test_a_copy_has_the_ttl_that_was_sent_less_at_most_the_time_since(found_ms, expected) -> None:
     assert compare_copy(KeyContents(b"a", 9000), KeyContents(b"a", found_ms), 0, elapsed_ms=2000) is expected
+
+
+@pytest.mark.parametrize(
+    ("scores", "ttl_ms", "expected"),
+    [
+        ({b"a": -0.0, b"b": 1.0}, 0, Verdict.SAME),
+        ({b"a": 0.0, b"b": 1.0}, 0, Verdict.UNDECIDED),
+        ({b"a": 0.0, b"b": 1.0}, 9000, Verdict.DIFFERENT),
+        ({b"a": -0.0, b"b": 2.0}, 0, Verdict.DIFFERENT),
+        ({b"a": -0.0, b"c": 1.0}, 0, Verdict.DIFFERENT),
+        ({b"a": -0.0}, 0, Verdict.DIFFERENT),
+    ],
+)
+def test_a_copy_of_a_sorted_set_may_differ_only_in_the_sign_of_zero(scores, ttl_ms, expected) -> None:
+    sent = KeyContents(SortedSet.of({b"a": -0.0, b"b": 1.0}), ttl_ms=0)
+    assert compare_copy(sent, KeyContents(SortedSet.of(scores), ttl_ms), 0) is expected
 
 
 @AROUND_THE_EXPIRY
