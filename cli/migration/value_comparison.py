@@ -45,7 +45,9 @@ async def compare_values(first: Client, second: Client, keys: Sequence[bytes]) -
         equal = await _equal_in_chunks(first, second, long)
         for batch in _batches(short):
             equal |= await _equal_as_a_whole(first, second, batch)
-        outcomes |= {key: key in equal for key in present}
+        # A key that has expired between two reads looks different, but is not a conflict.
+        differing, _ = await _compare_metadata(first, second, [key for key in present if key not in equal])
+        outcomes |= {key: key in equal for key in present if key in equal or key in differing}
     return outcomes
 
 

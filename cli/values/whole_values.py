@@ -40,7 +40,7 @@ def _texts(reply: Reply) -> list[bytes]:
 
 
 def _stream(reply: Reply) -> object:
-    """Keep the entries, the last id and each group's position. Drop estimates and idle times."""
+    """Keep the entries, the last id and the groups. Drop the estimates, and the consumers' idle times."""
     facts = _fields(reply)
     return facts[b"entries"], facts[b"last-generated-id"], [_group(each) for each in _items(facts[b"groups"])]
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from shoal.cli.migration import conflicts, key_mover
+from shoal.cli.migration import conflicts, key_mover, value_comparison
 from shoal.cli.migration.value_comparison import compare_values
 from shoal.cli.network.replies import Limits
 from shoal.cluster.slots import SLOT_COUNT, key_slot
@@ -79,6 +79,20 @@ def test_a_write_after_the_comparison_of_equal_copies_survives(cluster: list[str
     monkeypatch.setattr(key_mover, "compare_values", compare_and_write)
     assert shoal("fix", cluster[0], "--yes").status == 0
     assert twin.state().keys[0] == dict.fromkeys(KEYS, "old") | {KEYS[0]: "new"}
+
+
+def test_a_key_that_expires_during_the_comparison_is_no_conflict(cluster: list[str], monkeypatch) -> None:
+    async def expire_and_compare_lengths(*arguments):
+        twin.node(0, "PEXPIREAT", KEYS[0], 1)
+        return await compare_lengths(*arguments)
+
+    twin = half_move(cluster, 3)
+    twin.unmark(0, SLOT)
+    twin.node(0, "SET", KEYS[0], "old")
+    compare_lengths = value_comparison._compare_lengths
+    monkeypatch.setattr(value_comparison, "_compare_lengths", expire_and_compare_lengths)
+    fixed = shoal("fix", cluster[0], "--yes", "--json")
+    assert (fixed.status, fixed.document["conflicts"]) == (0, [])
 
 
 def test_the_new_name_of_any_key_is_in_its_slot() -> None:
