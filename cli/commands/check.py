@@ -6,6 +6,7 @@ from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 from shoal.cli.console.output import Json, Printer
+from shoal.cli.console.wording import count
 from shoal.cli.diagnosis import briefs
 from shoal.cli.diagnosis.finding import Finding
 from shoal.cli.diagnosis.rules import run_rules
@@ -24,7 +25,7 @@ from shoal.cli.settings.eviction import eviction_risks
 from shoal.cli.topology.conditions import InfoByNode
 from shoal.cli.topology.discovery import Cluster, open_cluster
 from shoal.cli.topology.health import Health, check_slots
-from shoal.cli.topology.key_counts import KeyCounts, count_everywhere
+from shoal.cli.topology.key_counts import KeyCounts, count_everywhere, count_hidden_keys
 from shoal.cli.topology.migrations import Migration, running_migrations
 from shoal.cli.topology.reports import describe_health, describe_nodes, print_check, print_summary
 from shoal.cli.topology.views import Topology
@@ -37,6 +38,7 @@ class _Facts(NamedTuple):
 
     states: InfoByNode
     key_counts: KeyCounts | None
+    hidden_keys: dict[Address, int]
     migrations: list[Migration]
     settings: Comparison
 
@@ -70,6 +72,11 @@ async def run_check(
     problems = [*broken, *_stray_lines(view, health), *migrations]
     for line in problems:
         printer.line(str(line))
+    for address, keys in facts.hidden_keys.items():
+        printer.warning(
+            f"{address} has {count(keys, 'key')} in slots that it does not serve. "
+            f"See shoal fix {seed} --search-multiple-owners --dry-run"
+        )
     durable = [each for each in findings if each.cause.startswith("durable-")]
     for finding in durable:
         show = printer.warning if finding.is_warning else printer.error
@@ -115,9 +122,16 @@ async def _read_facts(cluster: Cluster, with_key_counts: bool) -> _Facts:
     return _Facts(
         states=states,
         key_counts=await count_everywhere(cluster, range(SLOT_COUNT)) if with_key_counts else None,
+        hidden_keys=await _count_hidden_keys(cluster) if with_key_counts else {},
         migrations=await running_migrations(cluster),
         settings=await compare(cluster.view.nodes, links),
     )
+
+
+async def _count_hidden_keys(cluster: Cluster) -> dict[Address, int]:
+    """Count the keys that primaries do not list. Only `shoal fix` finds their slots, as it may open them."""
+    counts = {node.address: await count_hidden_keys(cluster, node) for node in cluster.view.primaries}
+    return {address: keys for address, keys in counts.items() if keys}
 
 
 def _describe(finding: Finding) -> Json:

@@ -21,6 +21,7 @@ from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Command, Credentials
 from shoal.cli.observe.cluster_poll import poll_from_view
 from shoal.cli.repair import lost_nodes, reset_seed
+from shoal.cli.repair.hidden_keys import with_hidden_keys
 from shoal.cli.repair.plan import (
     Repair,
     collect_facts,
@@ -255,7 +256,9 @@ async def _diagnose(
     view = cluster.view
     reset_seed.refuse_if_nodes_vanished(first_view, view)
     suspects = suspect_slots(view)
-    held = await count_everywhere(cluster, range(SLOT_COUNT) if search_multiple_owners else suspects)
+    searched = range(SLOT_COUNT) if search_multiple_owners else suspects
+    listed = await count_everywhere(cluster, searched)
+    held = await with_hidden_keys(cluster, listed, searched)
     counts = {slot: held.get(slot, {}) for slot in (*suspects, *held)}
     print_summary(view, printer)
     print_check(view, check_slots(view, counts), printer, owners=search_multiple_owners)

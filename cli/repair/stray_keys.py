@@ -8,8 +8,11 @@ from shoal.cli.console.output import text_of
 from shoal.cli.errors import CliError
 from shoal.cli.migration.value_comparison import call_asking
 from shoal.cli.network.client import Client
+from shoal.cli.network.replies import Reply
+from shoal.cli.repair.hidden_keys import hidden_among, read_hidden_slots
 from shoal.cli.repair.plan import Repair
 from shoal.cli.topology.discovery import Cluster, expect_integer, expect_list, read_node
+from shoal.cli.topology.views import LiveNode
 
 _KEYS_NAMED = 5
 _NAME_BYTES = 100
@@ -21,11 +24,20 @@ async def name_strays(cluster: Cluster, repairs: Sequence[Repair]) -> str:
     names: list[str] = []
     for repair in repairs:
         for holder in repair.stray_holders:
-            keys = await _list_keys(cluster.connection(holder), repair.slot, _KEYS_NAMED + 1)
+            keys = await _first_keys(cluster, cluster.view.find(holder), repair.slot)
             names += [text_of(key[:_NAME_BYTES]) or '""' for key in keys]
             if len(names) > _KEYS_NAMED:
                 return f"{', '.join(names[:_KEYS_NAMED])} and more"
     return ", ".join(names)
+
+
+async def _first_keys(cluster: Cluster, holder: LiveNode, slot: int) -> list[bytes]:
+    """Return one key more than a message names, even if the holder hides the slot."""
+    if not hidden_among(holder, [slot]):
+        return await _list_keys(cluster.connection(holder.id), slot, _KEYS_NAMED + 1)
+    command = ("CLUSTER", "GETKEYSINSLOT", slot, _KEYS_NAMED + 1)
+    (reply,) = await read_hidden_slots(cluster, holder, {slot: command})
+    return _keys_in(reply, slot)
 
 
 async def discard_strays(cluster: Cluster, repair: Repair) -> int:
@@ -51,5 +63,8 @@ async def _require_still_stray(owner: Client, slot: int) -> None:
 
 
 async def _list_keys(node: Client, slot: int, limit: int) -> list[bytes]:
-    reply = await node.call("CLUSTER", "GETKEYSINSLOT", slot, limit)
+    return _keys_in(await node.call("CLUSTER", "GETKEYSINSLOT", slot, limit), slot)
+
+
+def _keys_in(reply: Reply, slot: int) -> list[bytes]:
     return [key for key in expect_list(reply, f"listing the keys of slot {slot}") if isinstance(key, bytes)]

@@ -1,4 +1,4 @@
-"""Three shards with replicas, and a way to promote one."""
+"""Three shards with replicas, an interrupted move between them, and a way to promote a replica."""
 
 from __future__ import annotations
 
@@ -6,8 +6,12 @@ from collections.abc import Sequence
 
 import pytest
 
-from tests.cli.conftest import Nodes, ask, eventually, node_id, shoal
+from tests.cli.conftest import Nodes, ask, client, eventually, node_id, shoal
+from tests.cli.slots.slot_keys import fill, keys_in_slots, read
 from tests.cli.twins import nodes_text, own_line
+
+SLOTS = range(4)
+KEYS = keys_in_slots(SLOTS, 6)
 
 
 @pytest.fixture
@@ -39,3 +43,22 @@ def take_over(replica: str, others: Sequence[str]) -> None:
             ),
             "the successor is known",
         )
+
+
+def half_move(source: str, target: str, replicas: int = 1) -> None:
+    """Open the slots and move half of the keys, like an interrupted reshard."""
+    fill(source, KEYS)
+    ids = node_id(source), node_id(target)
+    for slot in SLOTS:
+        ask(target, "CLUSTER SETSLOT", slot, "IMPORTING", ids[0])
+        ask(source, "CLUSTER SETSLOT", slot, "MIGRATING", ids[1])
+    for key in KEYS[::2]:
+        ask(source, "MIGRATE", "127.0.0.1", port(target), key, 0, 5000)
+    for address in (source, target):
+        with client(address) as link:
+            link.wait(replicas, 10_000)
+
+
+def require_whole(seed: str, owner: str) -> None:
+    assert shoal("check", seed, "--search-multiple-owners").status == 0
+    assert read(owner, KEYS)

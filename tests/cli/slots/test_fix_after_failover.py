@@ -4,36 +4,14 @@ from __future__ import annotations
 
 import pytest
 
-from tests.cli.conftest import Nodes, ask, client, eventually, node_id, shoal, shoal_process
-from tests.cli.slots.failovers import port, take_over
+from tests.cli.conftest import Nodes, ask, eventually, node_id, shoal, shoal_process
+from tests.cli.slots.failovers import KEYS, SLOTS, half_move, port, require_whole, take_over
 from tests.cli.slots.failovers import shards as shards
-from tests.cli.slots.slot_keys import fill, keys_in_slots, read
+from tests.cli.slots.slot_keys import read
 from tests.cli.twins import own_line
 from tests.peers import REDIS7_CLI, REDIS7_SERVER, needs
 
 pytestmark = [pytest.mark.processes, needs(REDIS7_SERVER, REDIS7_CLI)]
-
-SLOTS = range(4)
-KEYS = keys_in_slots(SLOTS, 6)
-
-
-def half_move(source: str, target: str, replicas: int = 1) -> None:
-    """Open the slots and move half of the keys, like an interrupted reshard."""
-    fill(source, KEYS)
-    ids = node_id(source), node_id(target)
-    for slot in SLOTS:
-        ask(target, "CLUSTER SETSLOT", slot, "IMPORTING", ids[0])
-        ask(source, "CLUSTER SETSLOT", slot, "MIGRATING", ids[1])
-    for key in KEYS[::2]:
-        ask(source, "MIGRATE", "127.0.0.1", port(target), key, 0, 5000)
-    for address in (source, target):
-        with client(address) as link:
-            link.wait(replicas, 10_000)
-
-
-def require_whole(seed: str, owner: str) -> None:
-    assert shoal("check", seed, "--search-multiple-owners").status == 0
-    assert read(owner, KEYS)
 
 
 def test_open_slots_are_repaired_after_their_source_is_failed_over(shards: list[str], nodes: Nodes) -> None:
