@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 from shoal.cli.console.output import Json, Printer
@@ -72,15 +72,8 @@ async def run_check(
     problems = [*broken, *_stray_lines(view, health), *migrations]
     for line in problems:
         printer.line(str(line))
-    for address, keys in facts.hidden_keys.items():
-        printer.warning(
-            f"{address} has {count(keys, 'key')} in slots that it does not serve. "
-            f"See shoal fix {seed} --search-multiple-owners --dry-run"
-        )
-    durable = [each for each in findings if each.cause.startswith("durable-")]
-    for finding in durable:
-        show = printer.warning if finding.is_warning else printer.error
-        show(str(finding))
+    _print_hidden_keys(facts.hidden_keys, seed, printer)
+    durable = _print_durable_findings(findings, printer)
     warnings = list(briefs.availability_lines(poll, findings))
     warnings += (briefs.condition_line(poll, each) for each in lost_redundancy(poll))
     for text in warnings:
@@ -145,6 +138,23 @@ def _stray_lines(view: Topology, health: Health) -> Iterator[briefs.SlotLine]:
     if strays := bits_of(health.multiple_owners) & ~reported:
         command = f"shoal fix {view.seed} --search-multiple-owners"
         yield briefs.SlotLine(strays, "have keys outside their owner", command)
+
+
+def _print_hidden_keys(hidden_keys: Mapping[Address, int], seed: Address, printer: Printer) -> None:
+    for address, keys in hidden_keys.items():
+        printer.warning(
+            f"{address} has {count(keys, 'key')} in slots that it does not serve. "
+            f"See shoal fix {seed} --search-multiple-owners --dry-run"
+        )
+
+
+def _print_durable_findings(findings: Sequence[Finding], printer: Printer) -> list[Finding]:
+    """Print and return the findings about durable mode."""
+    durable = [each for each in findings if each.cause.startswith("durable-")]
+    for finding in durable:
+        show = printer.warning if finding.is_warning else printer.error
+        show(str(finding))
+    return durable
 
 
 def _print_down_nodes(view: Topology, findings: Sequence[Finding], printer: Printer) -> None:
