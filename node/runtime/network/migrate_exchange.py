@@ -161,6 +161,8 @@ class Exchange:
         """Keys that already exist on the target, possibly from the first attempt."""
         self._target_ttls_ms: dict[bytes, int] = {}
         """Their TTLs there, with 0 for none. The target's user may be allowed DUMP, but not PTTL."""
+        self._vanished: set[bytes] = set()
+        """Those of them that were gone when we asked for their values."""
         self._placeholders: list[bytes] = []
         """The keys whose placeholder the target has accepted, and that are yet to be deleted."""
         self._failed_to_send = False
@@ -484,8 +486,15 @@ class Exchange:
         return True
 
     def _compare(self, check: _ValueCheck, reply: object) -> None:
-        """Handle the reply to DUMP: count our copy as restored, or else keep the error."""
+        """Handle the reply to DUMP: count our copy as restored, or else keep the error.
+
+        If the target's value has expired since its refusal, the key is sent once more.
+        """
         moving = check.moving
+        if reply is None and moving.key not in self._vanished:
+            self._vanished.add(moving.key)
+            self._refused.append(moving)
+            return
         verdict = self._verdict_on(moving, reply) if isinstance(reply, bytes) else Verdict.UNDECIDED
         if verdict is Verdict.SAME:
             self.restored.append(moving.key)

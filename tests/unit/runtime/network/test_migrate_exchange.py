@@ -11,6 +11,10 @@ from shoal.node.runtime.network.migrate_exchange import Exchange, TargetFailed, 
 from shoal.node.server.state.effects import MigrateKeys
 from tests.unit.server.client import World
 
+BUSY = b"-BUSYKEY Target key name already exists.\r\n"
+GONE = b":-2\r\n$-1\r\n"
+"""The replies to PTTL and DUMP for a missing key."""
+
 
 def test_the_replies_of_a_target_that_has_exited_count_although_sending_fails() -> None:
     keys = MovingKey(b"small", 0, b"value"), MovingKey(b"large", 0, World().server.rng.randbytes(2_000_000))
@@ -44,3 +48,22 @@ def test_an_exchange_whose_keys_have_all_expired_ends_and_keeps_them_in_doubt() 
         exchange.advance()
     assert exchange.is_done
     assert (exchange.restored, exchange.unanswered) == ([], [b"brief"])
+
+
+@pytest.mark.parametrize(("last_replies", "restored"), [([b"+OK\r\n"], [b"key"]), ([BUSY, GONE], [])])
+def test_a_key_whose_copy_vanishes_before_the_comparison_is_sent_once_more(last_replies, restored) -> None:
+    session = World().client().session
+    keys = (MovingKey(b"key", 0, b"value"),)
+    request = MigrateKeys(session, "target", 1, 0, 1000, keys, session.db.keyspace.now_ms, is_repeat=True)
+    exchange = Exchange(request, lambda: 0.0, is_cluster=False, pads_listpacks=False)
+    ours, theirs = socket.socketpair()
+    with ours, theirs:
+        ours.setblocking(False)
+        exchange.begin(TargetLink(ours, ("target", 1)))
+        for replies in (b"+OK\r\n" + BUSY, GONE, *last_replies):
+            assert not exchange.is_done
+            theirs.sendall(replies)
+            exchange.advance()
+    assert exchange.is_done
+    assert exchange.restored == restored
+    assert (exchange.error_text is None) == bool(restored)
