@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 from shoal.cli.console.output import Json, Printer
@@ -17,6 +17,8 @@ from shoal.cli.diagnosis.service import (
     lost_redundancy,
     wait_for_service,
 )
+from shoal.cli.errors import ReplyError
+from shoal.cli.migration.hidden_keys import count_hidden_keys
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Credentials
 from shoal.cli.observe.cluster_poll import ClusterPoll, poll_from_view
@@ -25,7 +27,7 @@ from shoal.cli.settings.eviction import eviction_risks
 from shoal.cli.topology.conditions import InfoByNode
 from shoal.cli.topology.discovery import Cluster, open_cluster
 from shoal.cli.topology.health import Health, check_slots
-from shoal.cli.topology.key_counts import KeyCounts, count_everywhere, count_hidden_keys
+from shoal.cli.topology.key_counts import KeyCounts, count_everywhere
 from shoal.cli.topology.migrations import Migration, running_migrations
 from shoal.cli.topology.reports import describe_health, describe_nodes, print_check, print_summary
 from shoal.cli.topology.views import Topology
@@ -38,7 +40,7 @@ class _Facts(NamedTuple):
 
     states: InfoByNode
     key_counts: KeyCounts | None
-    hidden_keys: dict[Address, int]
+    hidden_key_warnings: list[str]
     migrations: list[Migration]
     settings: Comparison
 
@@ -72,7 +74,8 @@ async def run_check(
     problems = [*broken, *_stray_lines(view, health), *migrations]
     for line in problems:
         printer.line(str(line))
-    _print_hidden_keys(facts.hidden_keys, seed, printer)
+    for text in facts.hidden_key_warnings:
+        printer.warning(text)
     durable = _print_durable_findings(findings, printer)
     warnings = list(briefs.availability_lines(poll, findings))
     warnings += (briefs.condition_line(poll, each) for each in lost_redundancy(poll))
@@ -115,16 +118,27 @@ async def _read_facts(cluster: Cluster, with_key_counts: bool) -> _Facts:
     return _Facts(
         states=states,
         key_counts=await count_everywhere(cluster, range(SLOT_COUNT)) if with_key_counts else None,
-        hidden_keys=await _count_hidden_keys(cluster) if with_key_counts else {},
+        hidden_key_warnings=await _hidden_key_warnings(cluster) if with_key_counts else [],
         migrations=await running_migrations(cluster),
         settings=await compare(cluster.view.nodes, links),
     )
 
 
-async def _count_hidden_keys(cluster: Cluster) -> dict[Address, int]:
-    """Count the keys that primaries do not list. Only `shoal fix` finds their slots, as it may open them."""
-    counts = {node.address: await count_hidden_keys(cluster, node) for node in cluster.view.primaries}
-    return {address: keys for address, keys in counts.items() if keys}
+async def _hidden_key_warnings(cluster: Cluster) -> list[str]:
+    """Name the primaries with keys that they do not list. Only `shoal fix` may open slots to find them."""
+    warnings: list[str] = []
+    for node in cluster.view.primaries:
+        try:
+            hidden = await count_hidden_keys(cluster.connection(node.id), node)
+        except ReplyError as refusal:
+            warnings.append(str(refusal))
+            continue
+        if hidden.keys and not hidden.is_migrating:
+            warnings.append(
+                f"{node.address} has {count(hidden.keys, 'key')} in slots that it does not serve. "
+                f"See shoal fix {cluster.seed} --search-multiple-owners --dry-run"
+            )
+    return warnings
 
 
 def _describe(finding: Finding) -> Json:
@@ -138,14 +152,6 @@ def _stray_lines(view: Topology, health: Health) -> Iterator[briefs.SlotLine]:
     if strays := bits_of(health.multiple_owners) & ~reported:
         command = f"shoal fix {view.seed} --search-multiple-owners"
         yield briefs.SlotLine(strays, "have keys outside their owner", command)
-
-
-def _print_hidden_keys(hidden_keys: Mapping[Address, int], seed: Address, printer: Printer) -> None:
-    for address, keys in hidden_keys.items():
-        printer.warning(
-            f"{address} has {count(keys, 'key')} in slots that it does not serve. "
-            f"See shoal fix {seed} --search-multiple-owners --dry-run"
-        )
 
 
 def _print_durable_findings(findings: Sequence[Finding], printer: Printer) -> list[Finding]:

@@ -21,7 +21,6 @@ from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Command, Credentials
 from shoal.cli.observe.cluster_poll import poll_from_view
 from shoal.cli.repair import lost_nodes, reset_seed
-from shoal.cli.repair.hidden_keys import with_hidden_keys
 from shoal.cli.repair.plan import (
     Repair,
     collect_facts,
@@ -30,13 +29,12 @@ from shoal.cli.repair.plan import (
     suspect_slots,
 )
 from shoal.cli.repair.slot_repair import Repairer
-from shoal.cli.repair.stray_keys import name_strays
+from shoal.cli.repair.stray_keys import count_with_hidden_keys, name_strays
 from shoal.cli.repair.successors import find_successors, missing_targets, parse_shards
 from shoal.cli.topology.agreement import GossipNudger
 from shoal.cli.topology.discovery import Cluster, open_cluster
 from shoal.cli.topology.durability import needed_replicas
 from shoal.cli.topology.health import Health, check_slots
-from shoal.cli.topology.key_counts import count_everywhere
 from shoal.cli.topology.migrations import wait_for_migrations
 from shoal.cli.topology.outages import read_states
 from shoal.cli.topology.readiness import wait_for_client_addresses
@@ -257,8 +255,7 @@ async def _diagnose(
     reset_seed.refuse_if_nodes_vanished(first_view, view)
     suspects = suspect_slots(view)
     searched = range(SLOT_COUNT) if search_multiple_owners else suspects
-    listed = await count_everywhere(cluster, searched)
-    held = await with_hidden_keys(cluster, listed, searched)
+    held = await count_with_hidden_keys(cluster, searched, printer)
     counts = {slot: held.get(slot, {}) for slot in (*suspects, *held)}
     print_summary(view, printer)
     print_check(view, check_slots(view, counts), printer, owners=search_multiple_owners)

@@ -5,6 +5,7 @@
 - preparation.py, plan_runner.py: checking the cluster, then running a plan across failovers.
 - key_mover.py, batches.py: MIGRATE in batches of adaptive size.
 - value_comparison.py, conflicts.py: keys that exist on both nodes.
+- hidden_keys.py: the keys that Redis does not list outside its own slots.
 - capacity.py: whether slots will fit on their target.
 - replica_check.py: whether a target's replicas are in sync, before it gets keys with MIGRATE.
 - other_tools.py: concurrent moves by other tools.

@@ -13,10 +13,13 @@ from dataclasses import replace
 import trio
 
 from shoal.cli.errors import CliError, ReplyError, UnavailableError
+from shoal.cli.migration.hidden_keys import count_in_hidden_slots
 from shoal.cli.migration.key_mover import Route
 from shoal.cli.migration.progress import ProgressDisplay
 from shoal.cli.network.client import Client, Credentials, connected
-from shoal.cli.topology.discovery import Cluster
+from shoal.cli.topology.discovery import Cluster, read_node
+from shoal.cli.topology.info import parse_info_reply
+from shoal.cli.topology.key_counts import count_keys
 from shoal.cli.topology.migrations import Dialect, Migration, find_dialect, read_migrations
 from shoal.cluster.slot_sets import bits_of, ranges_of
 from shoal.support.error_codes import ErrorCode
@@ -84,6 +87,7 @@ class AtomicMover:
     async def move(self, slots: Sequence[int], expected_keys: int) -> Migration:
         """Move all slots or none. Raises RefusedError, UnavailableError or another CliError."""
         bits = bits_of(slots)
+        await self._refuse_stray_keys(slots)
         earlier = {each.name for each in await read_migrations(self._driver, self._dialect)}
         await self._start(bits)
         try:
@@ -92,6 +96,28 @@ class AtomicMover:
             with trio.move_on_after(_CANCEL_TIMEOUT, shield=True), suppress(CliError):
                 await self._cancel(bits, earlier)
             raise
+
+    async def _refuse_stray_keys(self, slots: Sequence[int]) -> None:
+        """Raise RefusedError if the target already has keys of the slots. They may be the only copies.
+
+        Redis would delete them, and Valkey would crash. Shoal refuses the migration itself.
+        """
+        target = self._route.target
+        (server,) = await target.call_many([("INFO", "server")])
+        if "shoal_version" in parse_info_reply(server):
+            return
+        try:
+            occupied = await _occupied_slots(target, slots)
+        except ReplyError as refusal:
+            self._progress.warn(f"Cannot check for stray keys that this move would delete. {refusal}")
+            return
+        if not occupied:
+            return
+        problem = f"{self._where}: the target has keys in slot {min(occupied)}"
+        for each in await read_migrations(target, self._dialect):
+            if each.is_running and each.slots & bits_of(occupied):
+                raise RefusedError(f"{problem} from another migration", ErrorCode.NOT_READY)
+        raise RefusedError(f"{problem}; run shoal fix --search-multiple-owners", ErrorCode.FAILED)
 
     async def _start(self, slots: int) -> None:
         bounds = [slot for pair in ranges_of(slots) for slot in pair]
@@ -162,6 +188,14 @@ class AtomicMover:
             (reply,) = await node.call_many([("CLUSTER", "MIGRATION", "CANCEL", "ID", migration.name)])
             if isinstance(reply, ReplyError) and migration.is_running:
                 await node.call("CLUSTER", "CANCELSLOTMIGRATIONS")
+
+
+async def _occupied_slots(link: Client, slots: Sequence[int]) -> set[int]:
+    """Return those of the slots in which a node has keys. Raises ReplyError if it does not say."""
+    counts = await count_keys(link, slots)
+    listed = {slot for slot, keys in zip(slots, counts, strict=True) if keys}
+    hidden = await count_in_hidden_slots(link, await read_node(link), slots)
+    return listed | hidden.keys()
 
 
 def _code_of_refused_start(error: ReplyError) -> ErrorCode:

@@ -3,8 +3,7 @@
 - plan.py: decides which node gets each broken slot, without I/O. Start here.
 - lost_nodes.py: promotes replicas and forgets nodes, for `--fix-with-unreachable-primaries`.
 - successors.py: finds the node that replaced a failed migration target.
-- stray_keys.py: lists or deletes the keys that a slot's former owner has kept.
-- hidden_keys.py: finds the keys that Redis does not list outside its own slots.
+- stray_keys.py: finds, lists or deletes the keys that a slot's former owner has kept.
 - slot_repair.py: executes the plan in an order that is safe to interrupt.
 - existing_cluster.py, rejoin.py: wait for a restarted cluster, and find its members that came back empty.
 

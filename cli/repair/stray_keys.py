@@ -1,22 +1,38 @@
-"""List or delete the keys that a node has kept of a slot that another node serves (see plan.py)."""
+"""Find, list or delete the keys that a node has kept of another node's slot (see plan.py)."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
 
-from shoal.cli.console.output import text_of
-from shoal.cli.errors import CliError
+from shoal.cli.console.output import Printer, text_of
+from shoal.cli.errors import CliError, ReplyError
+from shoal.cli.migration.hidden_keys import count_in_hidden_slots, hidden_among, read_hidden_slots
 from shoal.cli.migration.value_comparison import call_asking
 from shoal.cli.network.client import Client
 from shoal.cli.network.replies import Reply
-from shoal.cli.repair.hidden_keys import hidden_among, read_hidden_slots
 from shoal.cli.repair.plan import Repair
 from shoal.cli.topology.discovery import Cluster, expect_integer, expect_list, read_node
+from shoal.cli.topology.key_counts import KeyCounts, count_everywhere
 from shoal.cli.topology.views import LiveNode
 
 _KEYS_NAMED = 5
 _NAME_BYTES = 100
 _BATCH_KEYS = 500
+
+
+async def count_with_hidden_keys(cluster: Cluster, slots: Sequence[int], printer: Printer) -> KeyCounts:
+    """Count the keys of these slots on all primaries, including the keys that Redis does not list."""
+    listed = await count_everywhere(cluster, slots)
+    counts = {slot: dict(holders) for slot, holders in listed.items()}
+    for node in cluster.view.primaries:
+        try:
+            hidden = await count_in_hidden_slots(cluster.connection(node.id), node, slots)
+        except ReplyError as refusal:
+            printer.warning(str(refusal))
+            continue
+        for slot, keys in hidden.items():
+            counts.setdefault(slot, {})[node.id] = keys
+    return counts
 
 
 async def name_strays(cluster: Cluster, repairs: Sequence[Repair]) -> str:
@@ -36,8 +52,8 @@ async def _first_keys(cluster: Cluster, holder: LiveNode, slot: int) -> list[byt
     if not hidden_among(holder, [slot]):
         return await _list_keys(cluster.connection(holder.id), slot, _KEYS_NAMED + 1)
     command = ("CLUSTER", "GETKEYSINSLOT", slot, _KEYS_NAMED + 1)
-    (reply,) = await read_hidden_slots(cluster, holder, {slot: command})
-    return _keys_in(reply, slot)
+    replies = await read_hidden_slots(cluster.connection(holder.id), {slot: command})
+    return _keys_in(replies[slot], slot)
 
 
 async def discard_strays(cluster: Cluster, repair: Repair) -> int:

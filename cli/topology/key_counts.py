@@ -16,8 +16,6 @@ from shoal.cluster.slots import SLOT_COUNT, key_slot, slot_ranges
 _COUNT_AT_ONCE = 2048
 _MEASURE_AT_ONCE = 128
 _SAMPLES_PER_SLOT = 8
-_FIELD_OF_HIDING_SERVERS = "cluster_slot_migration_active_trim_running"
-"""Redis hides keys for the sake of its atomic migration, which also added this field to CLUSTER INFO."""
 
 KeyCounts = Mapping[int, Mapping[str, int]]
 """Slot -> id of a primary that holds keys of it -> number of keys."""
@@ -125,24 +123,3 @@ async def count_everywhere(cluster: Cluster, slots: Sequence[int]) -> KeyCounts:
             if keys:
                 held.setdefault(slot, {})[node.id] = keys
     return held
-
-
-def hides_unserved_slots(node: LiveNode) -> bool:
-    """Whether the node lists no keys of slots that it neither owns nor imports, as Redis does since 8.4."""
-    return _FIELD_OF_HIDING_SERVERS in node.cluster_info
-
-
-async def count_hidden_keys(cluster: Cluster, node: LiveNode) -> int | None:
-    """Count the keys that a node does not list in any slot. Returns None if it refuses.
-
-    DBSIZE includes them. The transaction keeps clients' writes from changing the difference.
-    """
-    if not (hides_unserved_slots(node) and node.may_have_keys):
-        return 0
-    listed = {*node.slots, *(slot for slot, _ in node.entry.importing)}
-    counts = [("CLUSTER", "COUNTKEYSINSLOT", slot) for slot in listed]
-    *_, outcome = await cluster.connection(node.id).call_many([("MULTI",), ("DBSIZE",), *counts, ("EXEC",)])
-    if not isinstance(outcome, list) or not outcome:
-        return None
-    total, *in_slots = (expect_integer(reply, f"counting the keys on {node.address}") for reply in outcome)
-    return total - sum(in_slots)

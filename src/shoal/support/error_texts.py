@@ -49,6 +49,10 @@ class KnownError(Enum):
     MODULE_CANNOT_COPY = r"not supported for this module key"
     IMPORT_OUT_OF_MEMORY = r"\(OOM\)"
 
+    # Only Redis sends this.
+    SLOT_IN_ATOMIC_MIGRATION = r"in an active atomic slot migration|pending trim job for slot"
+    """SETSLOT names a slot whose keys an atomic migration is moving or deleting."""
+
     # Earlier releases of Shoal match these too, so their wording cannot change.
     NOT_ON_PLAIN_PORT = r"is not available on the plain port"
     NO_PLAIN_PART = r"^-ERR unknown command 'PLAIN-PART'"

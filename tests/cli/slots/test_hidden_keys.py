@@ -1,4 +1,4 @@
-"""`shoal fix` on Redis 8.4 and later, which does not list its keys in slots that it does not serve."""
+"""The tool on Redis 8.4 and later, which does not list its keys in slots that it does not serve."""
 
 from __future__ import annotations
 
@@ -6,12 +6,13 @@ from pathlib import Path
 
 import pytest
 
-from tests.cli.conftest import Nodes, ask, eventually, node_id, shoal
+from shoal.cli.migration import hidden_keys
+from tests.cli.conftest import Nodes, ask, client, eventually, node_id, shoal
 from tests.cli.slots.failovers import KEYS, SLOTS, half_move, port, require_whole, take_over
 from tests.cli.slots.failovers import shards as shards
-from tests.cli.slots.slot_keys import fill, read
+from tests.cli.slots.slot_keys import fill, keys_in_slots, read
 from tests.cli.twins import own_line
-from tests.peers import REDIS88_SERVER, needs
+from tests.peers import REDIS88_SERVER, VALKEY9_SERVER, needs
 
 pytestmark = [pytest.mark.processes, needs(REDIS88_SERVER)]
 
@@ -28,7 +29,6 @@ def leave_stray_keys(owner: str, holder: str) -> None:
         ask(owner, "CLUSTER SETSLOT", slot, "STABLE")
         ask(holder, "CLUSTER SETSLOT", slot, "STABLE")
     assert ask(holder, "DBSIZE") == len(KEYS[::2])
-    assert ask(holder, "KEYS", "*") == []
 
 
 def test_a_move_continues_to_the_successor_of_its_dead_target(shards: list[str], nodes: Nodes) -> None:
@@ -57,6 +57,7 @@ def test_a_slot_without_an_owner_goes_to_the_node_with_its_keys(cluster: list[st
 def test_a_dry_run_names_stray_keys_and_changes_nothing(cluster: list[str]) -> None:
     owner, holder = cluster[:2]
     leave_stray_keys(owner, holder)
+    assert ask(holder, "KEYS", "*") == []
     planned = shoal("fix", owner, "--search-multiple-owners", "--dry-run")
     assert planned.status == 1
     assert any(key in planned.out for key in KEYS[::2])
@@ -94,7 +95,7 @@ def test_a_search_that_may_not_open_slots_says_that_keys_are_hidden(cluster: lis
         ask(node, "ACL SETUSER", "default", "-cluster|setslot")
     refused = shoal("fix", owner, "--search-multiple-owners", "--dry-run")
     assert refused.status == 1
-    assert f"{holder} may have keys in slots that it does not serve" in refused.out + refused.err
+    assert f"{holder} has keys in slots that it does not serve" in refused.out + refused.err
 
 
 def test_no_slot_is_opened_on_nodes_without_such_keys(cluster: list[str]) -> None:
@@ -102,3 +103,73 @@ def test_no_slot_is_opened_on_nodes_without_such_keys(cluster: list[str]) -> Non
     for node in cluster:
         ask(node, "ACL SETUSER", "default", "-cluster|setslot")
     assert shoal("fix", cluster[0], "--search-multiple-owners", "--yes").status == 0
+
+
+def calls_of_setslot(address: str) -> int:
+    with client(address) as link:
+        return link.info("commandstats").get("cmdstat_cluster|setslot", {}).get("calls", 0)
+
+
+@pytest.mark.parametrize("command", ["multi", "info"])
+def test_no_slot_is_opened_if_the_user_may_not_count_hidden_keys(cluster: list[str], command: str) -> None:
+    fill(cluster[0], KEYS)
+    for node in cluster:
+        ask(node, "ACL SETUSER", "limited", "on", ">secret", "~*", "+@all", f"-{command}")
+    login = "--user", "limited", "-a", "secret"
+    searched = shoal("fix", cluster[0], "--search-multiple-owners", "--dry-run", *login)
+    assert searched.status == 0, searched
+    assert f"{cluster[0]} does not say whether it has keys outside its slots" in searched.out
+    assert not any(map(calls_of_setslot, cluster))
+
+
+@pytest.mark.parametrize(
+    "server_program", [REDIS88_SERVER, pytest.param(VALKEY9_SERVER, marks=needs(VALKEY9_SERVER))]
+)
+def test_an_atomic_move_onto_stray_keys_is_refused(cluster: list[str]) -> None:
+    owner, holder = cluster[:2]
+    leave_stray_keys(owner, holder)
+    refused = shoal("reshard", owner, "--to", holder, "--ranges", "0-9", "--yes")
+    assert refused.status == 1
+    assert "the target has keys in slot 0; run shoal fix" in refused.out + refused.err
+    assert shoal("fix", owner, "--search-multiple-owners", "--yes").status == 0
+    assert read(owner, KEYS)
+
+
+def test_stray_keys_do_not_keep_other_slots_from_moving_atomically(cluster: list[str]) -> None:
+    owner, holder = cluster[:2]
+    leave_stray_keys(owner, holder)
+    moved = shoal("reshard", owner, "--to", holder, "--ranges", "10-19", "--yes", "--json")
+    assert moved.document["moved_atomically"] == 10
+    assert ask(holder, "DBSIZE") == len(KEYS[::2])
+
+
+def test_stray_keys_are_found_while_their_holder_deletes_a_migrated_slot(cluster: list[str]) -> None:
+    owner, holder, third = cluster
+    leave_stray_keys(owner, holder)
+    fill(holder, keys_in_slots([6000], 3))
+    ask(holder, "DEBUG", "ASM-TRIM-METHOD", "active", -1)  # the deletion never ends
+    ask(third, "CLUSTER MIGRATION", "IMPORT", 6000, 6000)
+    eventually(lambda: ask(holder, "DBSIZE") == 0, "the holder is deleting the slot")
+    assert shoal("fix", owner, "--search-multiple-owners", "--yes").status == 0
+    assert read(owner, KEYS)
+    assert "does not serve" not in shoal("check", owner, "--search-multiple-owners").out
+
+
+@pytest.mark.parametrize("step", ["count_hidden_keys", "read_node"])
+def test_a_search_keeps_the_mark_that_another_tool_sets_meanwhile(
+    cluster: list[str], monkeypatch: pytest.MonkeyPatch, step: str
+) -> None:
+    owner, holder = cluster[:2]
+    leave_stray_keys(owner, holder)
+    original = getattr(hidden_keys, step)
+
+    async def then_open_slot(link, *arguments):
+        result = await original(link, *arguments)
+        if str(link.address) == holder:
+            monkeypatch.setattr(hidden_keys, step, original)
+            ask(holder, "CLUSTER SETSLOT", 100, "IMPORTING", node_id(owner))
+        return result
+
+    monkeypatch.setattr(hidden_keys, step, then_open_slot)
+    shoal("fix", owner, "--search-multiple-owners", "--dry-run")
+    assert f"[100-<-{node_id(owner)}]" in own_line(holder)
