@@ -80,6 +80,11 @@ TESTED_BY = {
             "root_cause._prefer_restart",
         ],
     },
+    "cli/slots/test_hidden_keys.py": {
+        "test_the_command_that_check_advises_names_stray_keys_and_changes_nothing": [
+            "check._hidden_key_warnings"
+        ]
+    },
     "cli/test_settings.py": {"test_the_advised_command_saves_a_user": ["differences.Comparison"]},
     "processes/replication/test_kept_copies.py": {
         "test_shoal_restore_brings_back_what_an_empty_primary_has_wiped": [
