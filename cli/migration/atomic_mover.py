@@ -16,6 +16,7 @@ from shoal.cli.errors import CliError, ReplyError, UnavailableError
 from shoal.cli.migration.hidden_keys import count_in_hidden_slots
 from shoal.cli.migration.key_mover import Route
 from shoal.cli.migration.progress import ProgressDisplay
+from shoal.cli.migration.sharded_databases import slots_with_other_databases
 from shoal.cli.network.client import Client, Credentials, connected
 from shoal.cli.topology.discovery import Cluster, read_node
 from shoal.cli.topology.info import parse_info_reply
@@ -114,10 +115,18 @@ class AtomicMover:
         if not occupied:
             return
         problem = f"{self._where}: the target has keys in slot {min(occupied)}"
-        for each in await read_migrations(target, self._dialect):
-            if each.is_running and each.slots & bits_of(occupied):
-                raise RefusedError(f"{problem} from another migration", ErrorCode.NOT_READY)
+        if await self._has_got(bits_of(occupied)):
+            raise RefusedError(f"{problem} from another migration", ErrorCode.NOT_READY)
         raise RefusedError(f"{problem}; run shoal fix --search-multiple-owners", ErrorCode.FAILED)
+
+    async def _has_got(self, slots: int) -> bool:
+        """Whether the target is importing some of these slots atomically, or has just finished that."""
+        target = self._route.target
+        migrations = await read_migrations(target, self._dialect)
+        if any(each.is_running and each.slots & slots for each in migrations):
+            return True
+        node = await read_node(target)
+        return bool(node.entry.slot_bits & slots)
 
     async def _start(self, slots: int) -> None:
         bounds = [slot for pair in ranges_of(slots) for slot in pair]
@@ -194,7 +203,11 @@ async def _occupied_slots(link: Client, slots: Sequence[int]) -> set[int]:
     """Return those of the slots in which a node has keys. Raises ReplyError if it does not say."""
     counts = await count_keys(link, slots)
     listed = {slot for slot, keys in zip(slots, counts, strict=True) if keys}
-    hidden = await count_in_hidden_slots(link, await read_node(link), slots)
+    listed |= await slots_with_other_databases(link, slots)
+    node = await read_node(link)
+    if not (listed or node.cluster_info):
+        raise ReplyError(f"{link.address} refuses CLUSTER INFO, which tells whether it hides keys")
+    hidden = await count_in_hidden_slots(link, node, slots)
     return listed | hidden.keys()
 
 

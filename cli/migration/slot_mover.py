@@ -20,6 +20,7 @@ from shoal.cli.migration.key_mover import KeyMover, MigrateOptions, Route, route
 from shoal.cli.migration.other_tools import SlotGuard
 from shoal.cli.migration.progress import ProgressDisplay
 from shoal.cli.migration.replica_check import KEY_BY_KEY_ADVICE, require_synced_replicas
+from shoal.cli.migration.sharded_databases import refusal_for, slots_with_other_databases
 from shoal.cli.network.client import Client, Command, connected
 from shoal.cli.network.replies import Reply
 from shoal.cli.tasks import for_each, until, wind_down_on_interrupt
@@ -124,6 +125,11 @@ class SlotMover:
         """
         for move in moves:
             self.remaining.setdefault(move.target, set()).update(move.slots)
+        for move in moves:
+            source = self._cluster.connection(move.source)
+            if unmovable := await slots_with_other_databases(source, move.slots):
+                self.remaining.clear()  # no command of ours could resume the move
+                raise refusal_for(source, min(unmovable))
         counts = await for_each(moves, self._estimate_keys)
         self._progress.begin(sum(len(move.slots) for move in moves), sum(sum(keys) for keys in counts))
         for target in dict.fromkeys(move.target for move in moves):

@@ -35,6 +35,7 @@ from shoal.cli.migration.conflicts import Conflict
 from shoal.cli.migration.key_mover import KeyMover, MigrateOptions, route_between
 from shoal.cli.migration.progress import ProgressDisplay
 from shoal.cli.migration.replica_check import require_synced_replicas
+from shoal.cli.migration.sharded_databases import refusal_for, slots_with_other_databases
 from shoal.cli.migration.slot_mover import SlotMover
 from shoal.cli.migration.slot_transactions import SlotTransactions
 from shoal.cli.network.client import Command
@@ -85,6 +86,7 @@ class Repairer:
         """
         self._skip_uninformed(repairs)
         self._skip_split_databases(repairs)
+        await self._skip_sharded_databases(repairs)
         wanted = repairs
         repairs = self._not_failed(repairs)
         claims = [repair for repair in repairs if repair.claim]
@@ -125,6 +127,14 @@ class Repairer:
                     f"{' and '.join(nodes)} have keys of the database whose home is slot {repair.slot}; "
                     "run shoal backup, and give the slot to one of them with CLUSTER SETSLOT NODE"
                 )
+
+    async def _skip_sharded_databases(self, repairs: Sequence[Repair]) -> None:
+        """Fail the repairs that would take a slot from a Valkey node with keys of other databases in it."""
+        for node in self._cluster.view.primaries:
+            link = self._cluster.connection(node.id)
+            slots = [repair.slot for repair in repairs if repair.owner != node.id]
+            for slot in await slots_with_other_databases(link, slots):
+                self.failures[slot] = refusal_for(link, slot)
 
     def _not_failed(self, repairs: Sequence[Repair]) -> list[Repair]:
         return [repair for repair in repairs if repair.slot not in self.failures]

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from shoal.cli.migration import hidden_keys
+from shoal.cli.migration import atomic_mover, hidden_keys
 from tests.cli.conftest import Nodes, ask, client, eventually, node_id, shoal
 from tests.cli.slots.failovers import KEYS, SLOTS, half_move, port, require_whole, take_over
 from tests.cli.slots.failovers import shards as shards
@@ -29,6 +29,14 @@ def leave_stray_keys(owner: str, holder: str) -> None:
         ask(owner, "CLUSTER SETSLOT", slot, "STABLE")
         ask(holder, "CLUSTER SETSLOT", slot, "STABLE")
     assert ask(holder, "DBSIZE") == len(KEYS[::2])
+
+
+def start_endless_trim(source: str, target: str) -> None:
+    """Move a slot of the second shard atomically, and keep its source from ever deleting the keys."""
+    fill(source, keys_in_slots([6000], 3))
+    ask(source, "DEBUG", "ASM-TRIM-METHOD", "active", -1)
+    ask(target, "CLUSTER MIGRATION", "IMPORT", 6000, 6000)
+    eventually(lambda: ask(source, "DBSIZE") == 0, "the source hides the slot")
 
 
 def test_a_move_continues_to_the_successor_of_its_dead_target(shards: list[str], nodes: Nodes) -> None:
@@ -112,16 +120,69 @@ def calls_of_setslot(address: str) -> int:
         return link.info("commandstats").get("cmdstat_cluster|setslot", {}).get("calls", 0)
 
 
-@pytest.mark.parametrize("command", ["multi", "info"])
-def test_no_slot_is_opened_if_the_user_may_not_count_hidden_keys(cluster: list[str], command: str) -> None:
-    fill(cluster[0], KEYS)
+def log_in_without(cluster: list[str], *commands: str) -> tuple[str, ...]:
     for node in cluster:
-        ask(node, "ACL SETUSER", "limited", "on", ">secret", "~*", "+@all", f"-{command}")
-    login = "--user", "limited", "-a", "secret"
+        ask(
+            node, "ACL SETUSER", "limited", "on", ">secret", "~*", "+@all", *(f"-{each}" for each in commands)
+        )
+    return "--user", "limited", "-a", "secret"
+
+
+@pytest.mark.parametrize("command", ["multi", "exec", "cluster|setslot"])
+def test_a_search_warns_if_the_user_may_neither_count_nor_open(cluster: list[str], command: str) -> None:
+    fill(cluster[0], KEYS)
+    login = log_in_without(cluster, "@scripting", command)
     searched = shoal("fix", cluster[0], "--search-multiple-owners", "--dry-run", *login)
     assert searched.status == 0, searched
     assert f"{cluster[0]} does not say whether it has keys outside its slots" in searched.out
     assert not any(map(calls_of_setslot, cluster))
+
+
+@pytest.mark.parametrize("command", ["@scripting", "info"])
+def test_stray_keys_are_protected_if_the_user_may_not_count_them(cluster: list[str], command: str) -> None:
+    owner, holder = cluster[:2]
+    leave_stray_keys(owner, holder)
+    login = log_in_without(cluster, command)
+    assert shoal("reshard", owner, "--to", holder, "--ranges", "0-9", "--yes", *login).status == 1
+    assert ask(holder, "DBSIZE") == len(KEYS[::2])
+
+
+def test_the_search_for_stray_keys_makes_no_full_node_evict(cluster: list[str]) -> None:
+    owner, holder = cluster[:2]
+    leave_stray_keys(owner, holder)
+    with client(holder) as link:
+        limit = link.info("memory")["used_memory"] + 1_000_000
+    ask(holder, "CONFIG SET", "maxmemory", limit, "maxmemory-policy", "allkeys-lru")
+    assert shoal("fix", owner, "--search-multiple-owners", "--dry-run").status == 1
+    assert ask(holder, "DBSIZE") == len(KEYS[::2])
+
+
+def test_a_user_without_setslot_moves_slots_to_a_node_that_deletes_others(cluster: list[str]) -> None:
+    source, target, third = cluster
+    fill(source, KEYS)
+    start_endless_trim(target, third)
+    login = log_in_without(cluster, "cluster|setslot")
+    assert shoal("reshard", source, "--to", target, "--ranges", "0-9", "--yes", *login).status == 0
+    assert read(target, KEYS)
+
+
+def test_a_move_that_another_tool_has_just_finished_leaves_no_stray_keys(
+    cluster: list[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    source, target = cluster[:2]
+    fill(source, KEYS)
+    original = atomic_mover.count_keys
+
+    async def after_the_other_move(link, slots):
+        monkeypatch.setattr(atomic_mover, "count_keys", original)
+        ask(target, "CLUSTER MIGRATION", "IMPORT", 0, 9)
+        eventually(lambda: " 0-9 " in own_line(target), "the other move has ended")
+        return await original(link, slots)
+
+    monkeypatch.setattr(atomic_mover, "count_keys", after_the_other_move)
+    moved = shoal("reshard", source, "--to", target, "--ranges", "0-9", "--yes")
+    assert moved.status == 0, moved
+    assert read(target, KEYS)
 
 
 @pytest.mark.parametrize(
@@ -148,10 +209,7 @@ def test_stray_keys_do_not_keep_other_slots_from_moving_atomically(cluster: list
 def test_stray_keys_are_found_while_their_holder_deletes_a_migrated_slot(cluster: list[str]) -> None:
     owner, holder, third = cluster
     leave_stray_keys(owner, holder)
-    fill(holder, keys_in_slots([6000], 3))
-    ask(holder, "DEBUG", "ASM-TRIM-METHOD", "active", -1)  # the deletion never ends
-    ask(third, "CLUSTER MIGRATION", "IMPORT", 6000, 6000)
-    eventually(lambda: ask(holder, "DBSIZE") == 0, "the holder is deleting the slot")
+    start_endless_trim(holder, third)
     assert shoal("fix", owner, "--search-multiple-owners", "--yes").status == 0
     assert read(owner, KEYS)
     assert "does not serve" not in shoal("check", owner, "--search-multiple-owners").out
