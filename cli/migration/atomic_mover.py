@@ -115,11 +115,11 @@ class AtomicMover:
         if not occupied:
             return
         problem = f"{self._where}: the target has keys in slot {min(occupied)}"
-        if await self._has_got(bits_of(occupied)):
+        if await self._imports_or_owns(bits_of(occupied)):
             raise RefusedError(f"{problem} from another migration", ErrorCode.NOT_READY)
         raise RefusedError(f"{problem}; run shoal fix --search-multiple-owners", ErrorCode.FAILED)
 
-    async def _has_got(self, slots: int) -> bool:
+    async def _imports_or_owns(self, slots: int) -> bool:
         """Whether the target is importing some of these slots atomically, or has just finished that."""
         target = self._route.target
         migrations = await read_migrations(target, self._dialect)

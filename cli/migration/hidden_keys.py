@@ -103,6 +103,7 @@ async def count_in_hidden_slots(link: Client, node: LiveNode, slots: Collection[
 
 
 async def _count_by_slot(link: Client, hidden: Sequence[int]) -> dict[int, int]:
+    """Open these slots a few at a time, and count the keys of those that have any."""
     counts: dict[int, int] = {}
     for start in range(0, len(hidden), _SLOTS_AT_ONCE):
         group = hidden[start : start + _SLOTS_AT_ONCE]

@@ -10,12 +10,10 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from shoal.cli.errors import CliError
-from shoal.cli.network.client import Client, Command
-from shoal.cli.topology.discovery import expect_integer, expect_ok
+from shoal.cli.network.client import Client
 from shoal.cli.topology.info import parse_info_reply
 from shoal.cli.topology.info_fields import other_databases
-
-_SLOTS_AT_ONCE = 2048
+from shoal.cli.topology.key_counts import count_keys
 
 
 async def slots_with_other_databases(link: Client, slots: Sequence[int]) -> set[int]:
@@ -28,16 +26,8 @@ async def slots_with_other_databases(link: Client, slots: Sequence[int]) -> set[
         return set()
     found: set[int] = set()
     for database in other_databases(parse_info_reply(keyspace)):
-        doing = f"counting the keys of database {database} on {link.address}"
-        for start in range(0, len(slots), _SLOTS_AT_ONCE):
-            group = slots[start : start + _SLOTS_AT_ONCE]
-            reads: list[Command] = [("CLUSTER", "COUNTKEYSINSLOT", slot) for slot in group]
-            # One pipeline, because other tasks share the connection.
-            selected, *counts, _ = await link.call_many([("SELECT", database), *reads, ("SELECT", 0)])
-            expect_ok(selected, doing)
-            found.update(
-                slot for slot, keys in zip(group, counts, strict=True) if expect_integer(keys, doing)
-            )
+        counts = await count_keys(link, slots, database)
+        found.update(slot for slot, keys in zip(slots, counts, strict=True) if keys)
     return found
 
 

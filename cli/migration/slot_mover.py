@@ -125,6 +125,7 @@ class SlotMover:
         """
         for move in moves:
             self.remaining.setdefault(move.target, set()).update(move.slots)
+        # This comes second, because a failover during the check must find the moves in `remaining`.
         for move in moves:
             source = self._cluster.connection(move.source)
             if unmovable := await slots_with_other_databases(source, move.slots):

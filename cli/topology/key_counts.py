@@ -8,7 +8,7 @@ from collections.abc import Mapping, Sequence
 from shoal.cli.network.client import Client
 from shoal.cli.tasks import for_each
 from shoal.cli.topology.databases import keys_by_home_slot
-from shoal.cli.topology.discovery import Cluster, expect_integer, expect_list, expect_text
+from shoal.cli.topology.discovery import Cluster, expect_integer, expect_list, expect_ok, expect_text
 from shoal.cli.topology.info_fields import parse_info
 from shoal.cli.topology.views import LiveNode
 from shoal.cluster.slots import SLOT_COUNT, key_slot, slot_ranges
@@ -21,12 +21,16 @@ KeyCounts = Mapping[int, Mapping[str, int]]
 """Slot -> id of a primary that holds keys of it -> number of keys."""
 
 
-async def count_keys(node: Client, slots: Sequence[int]) -> list[int]:
+async def count_keys(node: Client, slots: Sequence[int], database: int = 0) -> list[int]:
     """Count a node's keys in each of these slots. Raises ReplyError if it refuses."""
     counts: list[int] = []
     for start in range(0, len(slots), _COUNT_AT_ONCE):
         commands = [("CLUSTER", "COUNTKEYSINSLOT", slot) for slot in slots[start : start + _COUNT_AT_ONCE]]
-        replies = await node.call_many(commands)
+        if database:  # in one pipeline, because other tasks share the connection
+            selected, *replies, _ = await node.call_many([("SELECT", database), *commands, ("SELECT", 0)])
+            expect_ok(selected, f"counting the keys of database {database} on {node.address}")
+        else:
+            replies = await node.call_many(commands)
         counts += [expect_integer(reply, f"counting the keys on {node.address}") for reply in replies]
     return counts
 

@@ -162,7 +162,7 @@ class Exchange:
         self._target_ttls_ms: dict[bytes, int] = {}
         """Their TTLs there, with 0 for none. The target's user may be allowed DUMP, but not PTTL."""
         self._vanished: set[bytes] = set()
-        """Those of them that were gone when we asked for their values."""
+        """The keys that the target refused as existing, but no longer had when we sent DUMP."""
         self._placeholders: list[bytes] = []
         """The keys whose placeholder the target has accepted, and that are yet to be deleted."""
         self._failed_to_send = False

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import pytest
 
-from tests.cli.conftest import Nodes, ask, eventually, node_id, shoal, shoal_process
+from tests.cli.conftest import SHOAL_SERVER, Nodes, ask, eventually, node_id, shoal, shoal_process
 from tests.cli.slots.failovers import KEYS, SLOTS, half_move, port, require_whole, take_over
 from tests.cli.slots.failovers import shards as shards
 from tests.cli.slots.slot_keys import read
 from tests.cli.twins import own_line
-from tests.peers import REDIS7_CLI, REDIS7_SERVER, needs
+from tests.peers import REDIS7_CLI, REDIS7_SERVER, REDIS88_SERVER, needs
 
 pytestmark = [pytest.mark.processes, needs(REDIS7_SERVER, REDIS7_CLI)]
 
@@ -26,6 +26,9 @@ def test_open_slots_are_repaired_after_their_source_is_failed_over(shards: list[
     require_whole(third, owners[0])
 
 
+@pytest.mark.parametrize(
+    "server_program", [SHOAL_SERVER, REDIS7_SERVER, pytest.param(REDIS88_SERVER, marks=needs(REDIS88_SERVER))]
+)
 def test_a_move_continues_to_the_successor_of_its_dead_target(shards: list[str], nodes: Nodes) -> None:
     source, target, third, _, successor = shards[:5]
     half_move(source, target)

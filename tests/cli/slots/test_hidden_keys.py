@@ -7,9 +7,8 @@ from pathlib import Path
 import pytest
 
 from shoal.cli.migration import atomic_mover, hidden_keys
-from tests.cli.conftest import Nodes, ask, client, eventually, node_id, shoal
-from tests.cli.slots.failovers import KEYS, SLOTS, half_move, port, require_whole, take_over
-from tests.cli.slots.failovers import shards as shards
+from tests.cli.conftest import ask, client, eventually, node_id, shoal
+from tests.cli.slots.failovers import KEYS, SLOTS, half_move
 from tests.cli.slots.slot_keys import fill, keys_in_slots, read
 from tests.cli.twins import own_line
 from tests.peers import REDIS88_SERVER, VALKEY9_SERVER, needs
@@ -37,16 +36,6 @@ def start_endless_trim(source: str, target: str) -> None:
     ask(source, "DEBUG", "ASM-TRIM-METHOD", "active", -1)
     ask(target, "CLUSTER MIGRATION", "IMPORT", 6000, 6000)
     eventually(lambda: ask(source, "DBSIZE") == 0, "the source hides the slot")
-
-
-def test_a_move_continues_to_the_successor_of_its_dead_target(shards: list[str], nodes: Nodes) -> None:
-    source, target, third, _, successor = shards[:5]
-    half_move(source, target)
-    nodes.kill(port(target))
-    take_over(successor, [source, third])
-    fixed = shoal("fix", third, "--yes")
-    assert fixed.status == 0, fixed
-    require_whole(third, successor)
 
 
 def test_a_slot_without_an_owner_goes_to_the_node_with_its_keys(cluster: list[str]) -> None:
