@@ -16,7 +16,7 @@ from shoal.cli.errors import CliError, ReplyError, UnavailableError
 from shoal.cli.migration.hidden_keys import count_in_hidden_slots
 from shoal.cli.migration.key_mover import Route
 from shoal.cli.migration.progress import ProgressDisplay
-from shoal.cli.migration.sharded_databases import slots_with_other_databases
+from shoal.cli.migration.sharded_databases import count_in_other_databases
 from shoal.cli.network.client import Client, Credentials, connected
 from shoal.cli.topology.discovery import Cluster, read_node
 from shoal.cli.topology.info import parse_info_reply
@@ -203,7 +203,7 @@ async def _occupied_slots(link: Client, slots: Sequence[int]) -> set[int]:
     """Return those of the slots in which a node has keys. Raises ReplyError if it does not say."""
     counts = await count_keys(link, slots)
     listed = {slot for slot, keys in zip(slots, counts, strict=True) if keys}
-    listed |= await slots_with_other_databases(link, slots)
+    listed.update(await count_in_other_databases(link, slots))
     node = await read_node(link)
     if not (listed or node.cluster_info):
         raise ReplyError(f"{link.address} refuses CLUSTER INFO, which tells whether it hides keys")

@@ -20,7 +20,7 @@ from shoal.cli.migration.key_mover import KeyMover, MigrateOptions, Route, route
 from shoal.cli.migration.other_tools import SlotGuard
 from shoal.cli.migration.progress import ProgressDisplay
 from shoal.cli.migration.replica_check import KEY_BY_KEY_ADVICE, require_synced_replicas
-from shoal.cli.migration.sharded_databases import refusal_for, slots_with_other_databases
+from shoal.cli.migration.sharded_databases import count_in_other_databases, refusal_for
 from shoal.cli.network.client import Client, Command, connected
 from shoal.cli.network.replies import Reply
 from shoal.cli.tasks import for_each, until, wind_down_on_interrupt
@@ -127,15 +127,20 @@ class SlotMover:
             self.remaining.setdefault(move.target, set()).update(move.slots)
         # This comes second, because a failover during the check must find the moves in `remaining`.
         for move in moves:
-            source = self._cluster.connection(move.source)
-            if unmovable := await slots_with_other_databases(source, move.slots):
-                self.remaining.clear()  # no command of ours could resume the move
-                raise refusal_for(source, min(unmovable))
+            await self._refuse_sharded_databases(self._cluster.connection(move.source), move.slots)
         counts = await for_each(moves, self._estimate_keys)
         self._progress.begin(sum(len(move.slots) for move in moves), sum(sum(keys) for keys in counts))
         for target in dict.fromkeys(move.target for move in moves):
             work = [(move, keys) for move, keys in zip(moves, counts, strict=True) if move.target == target]
             await for_each(work, self._execute_move, at_most=_CONCURRENT_SOURCES)
+
+    async def _refuse_sharded_databases(self, source: Client, slots: Sequence[int]) -> None:
+        """Raise CliError if the slots have keys in Valkey's databases above 0.
+
+        Clients can create such keys at any time, so each group of slots is checked again.
+        """
+        if unmovable := await count_in_other_databases(source, slots):
+            raise refusal_for(source, min(unmovable))
 
     async def _estimate_keys(self, move: Move) -> list[int]:
         """Count each slot's keys, for the display and for batching. An atomic move works without that."""
@@ -228,6 +233,7 @@ class SlotMover:
         slots = await self.guard.filter_ours(route, group, opened=False)
         if not slots:
             return
+        await self._refuse_sharded_databases(route.source, slots)
         try:
             migration = await mover.move(slots, sum(counts[slot] for slot in slots))
         except RefusedError as refusal:
@@ -287,6 +293,7 @@ class SlotMover:
         await self._mark_target(route, ours)
         opened = await self._mark_source(route, ours)
         await self._abandon(route, set(ours).difference(opened))
+        await self._refuse_sharded_databases(route.source, opened)  # the source now creates no keys in them
         drained = await self._key_mover.drain(route, opened)
         self.keys_moved += drained.keys
         ours = await self.guard.filter_ours(route, opened, opened=True)

@@ -37,7 +37,7 @@ class SlotTransactions:
 
     async def _may_block_in_setslot(self, link: Client) -> bool:
         if link.address not in self._is_valkey:
-            self._is_valkey[link.address] = await _detect_valkey(link)
+            self._is_valkey[link.address] = await detect_valkey(link)
         if not self._is_valkey[link.address]:
             return False
         (replication,) = await link.call_many([("INFO", "replication")])
@@ -51,7 +51,7 @@ async def _call_in_short_pipelines(link: Client, commands: Sequence[Command]) ->
     return replies
 
 
-async def _detect_valkey(link: Client) -> bool:
+async def detect_valkey(link: Client) -> bool:
     """Whether the server is Valkey.
 
     This asks in two ways: an ACL may forbid INFO, and `extended-redis-compatibility` changes HELLO.

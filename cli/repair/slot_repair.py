@@ -35,7 +35,7 @@ from shoal.cli.migration.conflicts import Conflict
 from shoal.cli.migration.key_mover import KeyMover, MigrateOptions, route_between
 from shoal.cli.migration.progress import ProgressDisplay
 from shoal.cli.migration.replica_check import require_synced_replicas
-from shoal.cli.migration.sharded_databases import refusal_for, slots_with_other_databases
+from shoal.cli.migration.sharded_databases import count_in_other_databases, refusal_for
 from shoal.cli.migration.slot_mover import SlotMover
 from shoal.cli.migration.slot_transactions import SlotTransactions
 from shoal.cli.network.client import Command
@@ -133,7 +133,7 @@ class Repairer:
         for node in self._cluster.view.primaries:
             link = self._cluster.connection(node.id)
             slots = [repair.slot for repair in repairs if repair.owner != node.id]
-            for slot in await slots_with_other_databases(link, slots):
+            for slot in await count_in_other_databases(link, slots):
                 self.failures[slot] = refusal_for(link, slot)
 
     def _not_failed(self, repairs: Sequence[Repair]) -> list[Repair]:

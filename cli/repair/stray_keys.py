@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from shoal.cli.console.output import Printer, text_of
 from shoal.cli.errors import CliError, ReplyError
 from shoal.cli.migration.hidden_keys import count_in_hidden_slots, hidden_among, read_hidden_slots
+from shoal.cli.migration.sharded_databases import count_in_other_databases
 from shoal.cli.migration.value_comparison import call_asking
 from shoal.cli.network.client import Client
 from shoal.cli.network.replies import Reply
@@ -21,17 +22,25 @@ _BATCH_KEYS = 500
 
 
 async def count_with_hidden_keys(cluster: Cluster, slots: Sequence[int], printer: Printer) -> KeyCounts:
-    """Count the keys of these slots on all primaries, including the keys that Redis does not list."""
+    """Count the keys of these slots on all primaries, including those that a plain count omits.
+
+    These are the keys that Redis hides, and those in Valkey's databases above 0.
+    """
+    if not slots:
+        return {}
     listed = await count_everywhere(cluster, slots)
     counts = {slot: dict(holders) for slot, holders in listed.items()}
     for node in cluster.view.primaries:
+        link = cluster.connection(node.id)
         try:
-            hidden = await count_in_hidden_slots(cluster.connection(node.id), node, slots)
+            omitted = await count_in_other_databases(link, slots)
+            omitted.update(await count_in_hidden_slots(link, node, slots))
         except ReplyError as refusal:
             printer.warning(str(refusal))
             continue
-        for slot, keys in hidden.items():
-            counts.setdefault(slot, {})[node.id] = keys
+        for slot, keys in omitted.items():
+            holders = counts.setdefault(slot, {})
+            holders[node.id] = holders.get(node.id, 0) + keys
     return counts
 
 

@@ -7,7 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.cli.conftest import Nodes, ask, client, node_id, shoal
+from shoal.cli.migration.slot_mover import SlotMover
+from tests.cli.conftest import Nodes, ask, client, eventually, node_id, shoal
 from tests.cli.slots.slot_keys import keys_in_slots
 from tests.peers import VALKEY9_CLI, VALKEY9_SERVER, needs
 
@@ -76,3 +77,43 @@ def test_an_atomic_move_onto_stray_keys_of_such_a_database_is_refused(cluster: l
         refused = shoal("reshard", source, "--to", target, "--ranges", "6-9", "--yes")
         assert "the target has keys in slot 7" in refused.out + refused.err
         assert link.dbsize() == 1
+
+
+@pytest.mark.parametrize("options", [(), ("--key-by-key",)])
+def test_a_key_that_is_created_after_the_first_check_stops_the_move(
+    cluster: list[str], monkeypatch: pytest.MonkeyPatch, options: tuple[str, ...]
+) -> None:
+    source, target = cluster[:2]
+    (late,) = keys_in_slots([7], 1)
+    original = SlotMover._estimate_keys
+
+    async def after_a_write(mover, move):
+        with client(source, db=3) as link:
+            link.set(late, "late")
+        return await original(mover, move)
+
+    monkeypatch.setattr(SlotMover, "_estimate_keys", after_a_write)
+    refused = shoal("reshard", source, "--to", target, "--ranges", "6-9", "--yes", *options)
+    assert "has keys of a database above 0 in slot 7" in refused.out + refused.err
+    with client(source, db=3) as link:
+        assert link.get(late) == "late"
+
+
+def test_such_keys_are_found_without_info(cluster: list[str]) -> None:
+    source, target = cluster[:2]
+    for node in cluster:
+        ask(node, "ACL SETUSER", "limited", "on", ">secret", "~*", "+@all", "-info")
+    move = "reshard", source, "--to", target, "--yes", "--user", "limited", "-a", "secret"
+    refused = shoal(*move, "--ranges", "0-9")
+    assert REFUSAL in refused.out + refused.err
+    assert shoal(*move, "--ranges", "6-9").status == 0
+    assert value_on(source) == "value"
+
+
+def test_a_slot_without_an_owner_goes_to_the_node_with_such_keys(cluster: list[str]) -> None:
+    holder, other = cluster[:2]
+    for node in cluster:
+        ask(node, "CLUSTER DELSLOTS", 5, *range(6000, 6010))  # by their sizes, the other node would get all
+    assert shoal("fix", other, "--yes").status == 0
+    eventually(lambda: ask(holder, "CLUSTER INFO")["cluster_state"] == "ok", "the cluster serves")
+    assert value_on(holder) == "value"
