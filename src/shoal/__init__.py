@@ -7,7 +7,7 @@ The names in `__all__` are the stable API, described in docs/reference/python-ap
 use, because every node and every run of pytest imports this package. (PYTEST_DONT_REWRITE)
 """
 
-__version__ = "0.6.0"
+__version__ = "0.7.0"
 __all__ = ["Cluster", "Error", "Node", "Server", "SingleShard", "__version__"]
 
 TYPE_CHECKING = False  # type checkers know this name, and importing `typing` takes milliseconds
