@@ -1,4 +1,4 @@
-"""The parser of `shoal`, with its commands in the groups of `--help`."""
+"""The parser of `shoal`, with its commands in the groups of `shoal help`."""
 
 from __future__ import annotations
 
@@ -17,6 +17,45 @@ from shoal.cli.declarations import (
 from shoal.cli.declarations.command import Declaration
 from shoal.cli.local.current_run import run_folder
 
+_OVERVIEW = """\
+examples:
+  shoal up --plain                        start six nodes and a proxy
+  shoal cli SET greeting hello            send a command
+  shoal reshard --ranges 0-99 --to 7001   move 100 slots to the node on 7001
+  shoal kill 7001                         crash that node; a replica takes over
+  shoal run -- npm test                   test against a throwaway server
+
+run servers on this machine:
+  up          start a cluster or a standalone server, or resume it
+  down        stop it, and keep its data
+  scale       add or remove shards and replicas
+  kill        crash one node; also stop, pause and resume
+  restart     start one node again
+  logs        show the nodes' logs
+  run         run a command with a throwaway server
+
+work with any cluster:
+  cli         send commands, as redis-cli does
+  reshard     move slots with their keys to one node
+  failover    promote a replica
+  backup      save a snapshot of each primary
+  restore     load a backup
+  import      move or copy the keys of another server or cluster
+
+ask a question:
+  ls          which servers exist on this machine?
+  status      which nodes are up, and in which role?
+  info        how many keys and slots does each primary have?
+  check       do all nodes agree that every slot has an owner?
+  why         what is wrong, and what should I do about it?
+  top         how busy is each node right now?
+  dashboard   all of that, in a browser
+
+shoal help           lists all commands, such as create, add-node and fix
+shoal help COMMAND   shows the options and examples of one
+"""
+"""The text of `shoal --help`. It must fit 80 columns, and 45 rows with the lines above it."""
+
 
 def build_parser(only: str | None = None) -> SubcommandParser:
     """Build the parser. Adding all commands takes long, so `only` can name the one that will be parsed.
@@ -26,7 +65,8 @@ def build_parser(only: str | None = None) -> SubcommandParser:
     parser = SubcommandParser(
         prog="shoal",
         description="Start a cluster on this machine, or manage any Redis-compatible cluster.",
-        epilog="Each command has its own help with examples: shoal reshard --help",
+        overview=_OVERVIEW,
+        epilog="Each command has its own help with examples: shoal help reshard",
     )
     parser.add_argument("--version", action="version", version=f"shoal {__version__}")
     commands = parser.add_commands()
@@ -44,7 +84,6 @@ def build_parser(only: str | None = None) -> SubcommandParser:
             throwaway.OnNode(each.name, each.summary) if run_folder() else each
             for each in local.NODE_COMMANDS
         ),
-        "inside shoal run": throwaway.INSIDE_RUN,
         "send commands": (standalone.Shell(), inspecting.Call()),
         "watch and explain": (
             *(inspecting.Check(), inspecting.Info(), observing.Why()),
@@ -58,6 +97,7 @@ def build_parser(only: str | None = None) -> SubcommandParser:
             *(data.Backup(), data.Restore(), data.Import(), data.Compare()),
             *(data.CheckRdb(), data.CheckAof()),
         ),
+        "only inside shoal run": throwaway.INSIDE_RUN,
         "other commands": (
             standalone.Torture(),
             *(standalone.Completion(parser), standalone.Help(parser), standalone.Version(parser)),

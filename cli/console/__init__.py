@@ -3,7 +3,8 @@
 - output.py: report lines, tables, JSON and confirmation. Start here.
 - terminal.py: the standard streams and the password prompt.
 - wording.py: plurals.
-- command_parser.py, argument_values.py, address_spellings.py: argparse support for `shoal.cli.declarations`.
+- command_parser.py, argument_values.py, address_spellings.py, usage.py: argparse support for
+  `shoal.cli.declarations`.
 
 This package may import `network.addresses`. It must not import trio, so that `shoal --help` stays fast.
 """

@@ -8,7 +8,7 @@ from collections.abc import Collection, Sequence
 from difflib import get_close_matches
 from typing import NoReturn
 
-from shoal.cli.console.address_spellings import option_names, respell_address, take_url
+from shoal.cli.console.address_spellings import ADDRESS, option_names, respell_address, take_url
 from shoal.cli.console.argument_values import apply_url
 
 _SYNONYMS = {
@@ -22,8 +22,9 @@ _SYNONYMS = {
 class SubcommandParser(argparse.ArgumentParser):
     """A parser whose first argument is the name of a command."""
 
-    def __init__(self, *, prog: str, description: str, epilog: str) -> None:
+    def __init__(self, *, prog: str, description: str, overview: str, epilog: str) -> None:
         super().__init__(prog=prog, description=description, epilog=epilog)
+        self._overview = overview
         self._known: dict[str, argparse.ArgumentParser] = {}
         self._groups: dict[str, list[argparse.Action]] = {}
 
@@ -36,12 +37,16 @@ class SubcommandParser(argparse.ArgumentParser):
         return self._commands
 
     def list_new_commands(self, title: str) -> None:
-        """Show the commands that were added since the last call under this title in the help."""
+        """Show the commands that were added since the last call under this title in the full list."""
         listed = sum(map(len, self._groups.values()))
         self._groups[title] = self._commands._choices_actions[listed:]
 
     def format_help(self) -> str:
-        """Format the help with the commands in groups. argparse would put all commands in one list."""
+        """Format the short help, which has examples and the everyday commands."""
+        return f"{self.format_usage()}\n{self.description}\n\n{self._overview}"
+
+    def format_all_commands(self) -> str:
+        """Format the full list of commands, in groups. argparse would put them all in one list."""
         formatter = self.formatter_class(prog=self.prog)
         formatter.add_usage(self.usage, self._actions, [])
         formatter.add_text(self.description)
@@ -63,8 +68,8 @@ class SubcommandParser(argparse.ArgumentParser):
             args.insert(1, args.pop(0))
         url = None
         if not args[0].startswith("-"):
-            command = self.find(args[0])
             rest = args[1:]
+            command = self.find(args[0], rest)
             _refuse_singular_slot(command, rest)
             url = take_url(command, rest)
             args[1:] = respell_address(command, rest)
@@ -75,11 +80,12 @@ class SubcommandParser(argparse.ArgumentParser):
             apply_url(url, options)
         return options
 
-    def find(self, name: str) -> argparse.ArgumentParser:
+    def find(self, name: str, arguments: Sequence[str] = ()) -> argparse.ArgumentParser:
         """Return a command's parser. Exits with status 2 if the command is unknown."""
         if name not in self._known:
-            suggestion = _suggest(name.lower(), self._known)
-            self.error(f"{name!r} is not a command{suggestion or '; see shoal --help for all commands'}")
+            starts_node = name.lower() == "start" and arguments and ADDRESS.fullmatch(arguments[0])
+            suggestion = _suggest("restart" if starts_node else name.lower(), self._known)
+            self.error(f"{name!r} is not a command{suggestion or '; see shoal help for all commands'}")
         return self._known[name]
 
     @staticmethod

@@ -83,8 +83,8 @@ class Command(Declaration):
         parser = add_command(commands, self.name, self.summary, self.examples)
         parser.add_argument("--json", action="store_true", help="print one JSON document instead of lines")
         parser.set_defaults(database=None)
-        add_login_options(parser)
         self.add_options(parser)
+        add_login_options(parser)
         return parser
 
     def run(self, options: Namespace, printer: Printer) -> int:

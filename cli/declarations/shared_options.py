@@ -11,6 +11,7 @@ import os
 from typing import TYPE_CHECKING
 
 from shoal.cli.console.argument_values import SeedAction, positive, release_name
+from shoal.cli.console.usage import fold_in_usage
 
 if TYPE_CHECKING:
     from shoal.cli.migration.key_mover import MigrateOptions
@@ -35,28 +36,28 @@ def add_seed(parser: argparse.ArgumentParser, *, alone: bool = True) -> None:
 
 
 def add_login_options(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument(
+    """Add the options for logins and TLS. The usage line has one placeholder for them all."""
+    group = parser.add_argument_group("login and TLS options")
+    add = group.add_argument
+    add(
         "-a",
         "--password",
         "--pass",
         default=_exported_password(),
         help="password of the nodes (default: the environment variable REDISCLI_AUTH)",
     )
-    parser.add_argument("--user", help="user name that goes with the password")
-    parser.add_argument("--askpass", action="store_true", help="ask for the password on the terminal")
-    _add_tls_options(parser.add_argument_group("TLS"))
-
-
-def _add_tls_options(tls: argparse._ArgumentGroup) -> None:
-    tls.add_argument("--tls", action="store_true", help="use TLS; each option below implies it")
-    tls.add_argument("--cacert", metavar="FILE", help="CA certificates to trust (default: the system's)")
-    tls.add_argument("--cacertdir", metavar="DIR", help="folder of CA certificates to trust")
-    tls.add_argument("--cert", metavar="FILE", help="client certificate")
-    tls.add_argument("--key", metavar="FILE", help="private key of the client certificate")
-    tls.add_argument("--sni", metavar="HOST", help="server name to ask for")
-    tls.add_argument("--insecure", action="store_true", help="do not verify the server's certificate")
-    tls.add_argument("--tls-ciphers", metavar="LIST", help="ciphers for TLS 1.2, separated by colons")
-    tls.add_argument("--tls-ciphersuites", metavar="LIST", help="ciphers for TLS 1.3, separated by colons")
+    add("--user", help="user name that goes with the password")
+    add("--askpass", action="store_true", help="ask for the password on the terminal")
+    add("--tls", action="store_true", help="use TLS; each option below implies it")
+    add("--cacert", metavar="FILE", help="CA certificates to trust (default: the system's)")
+    add("--cacertdir", metavar="DIR", help="folder of CA certificates to trust")
+    add("--cert", metavar="FILE", help="client certificate")
+    add("--key", metavar="FILE", help="private key of the client certificate")
+    add("--sni", metavar="HOST", help="server name to ask for")
+    add("--insecure", action="store_true", help="do not verify the server's certificate")
+    add("--tls-ciphers", metavar="LIST", help="ciphers for TLS 1.2, separated by colons")
+    add("--tls-ciphersuites", metavar="LIST", help="ciphers for TLS 1.3, separated by colons")
+    fold_in_usage(parser, group._group_actions, "LOGIN AND TLS OPTIONS")
 
 
 def add_transfer_options(parser: argparse.ArgumentParser) -> None:

@@ -75,12 +75,16 @@ class Help(AboutTheTool):
     name = "help"
 
     def add_to(self, commands: Subparsers) -> ArgumentParser:
-        parser = commands.add_parser(self.name, help="show this, or the help of a command")
+        parser = commands.add_parser(self.name, help="list all commands, or show the help of one")
         parser.add_argument("topic", nargs="?")
         return parser
 
     def run(self, options: Namespace, printer: Printer) -> int:
-        (self._tool.find(options.topic) if options.topic else self._tool).print_help()
+        if options.topic:
+            self._tool.find(options.topic).print_help()
+        else:
+            for line in self._tool.format_all_commands().splitlines():
+                printer.line(line)
         return 0
 
 

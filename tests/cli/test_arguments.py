@@ -17,11 +17,13 @@ from shoal.cli.arguments import build_parser
 from shoal.cli.declarations.command import bind_options
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Credentials
+from shoal.cli.running import parse_arguments
 from tests.cli.conftest import shoal_process
 from tests.patience import DEADLINE_SECONDS
 from tests.peers import REDIS7_CLI, VALKEY8_CLI, needs
 
 SEED = "127.0.0.1:7000"
+_LISTED_COMMAND = re.compile(r"(?m)^  ([a-z-]{2,})  ")
 
 
 @pytest.mark.parametrize("prefix", ["--", "--cluster-"])
@@ -135,10 +137,32 @@ def test_every_command_explains_itself_with_an_example(command: str) -> None:
 
 def test_the_help_lists_each_command_once_in_a_short_group() -> None:
     parser = build_parser()
-    groups = [re.findall(r"(?m)^  ([a-z-]{2,})  ", part) for part in parser.format_help().split("\n\n")]
+    groups = [_LISTED_COMMAND.findall(part) for part in parser.format_all_commands().split("\n\n")]
     names = [name for group in groups for name in group if not name.startswith("-")]
     assert sorted(names) == sorted(parser._known)
     assert max(map(len, groups)) < 10
+    assert names.index("cli") < names.index("reshard") < names.index("partition")
+
+
+def test_the_short_help_fits_a_window_and_begins_with_examples_that_parse() -> None:
+    parser = build_parser()
+    text = parser.format_help()
+    lines = text.splitlines()
+    assert len(lines) <= 45 and max(map(len, lines)) <= 80
+    assert {"up", "cli", "reshard", "why"} < set(_LISTED_COMMAND.findall(text)) < parser._known.keys()
+    heading, *examples = text.split("\n\n")[2].splitlines()
+    assert heading == "examples:"
+    for example in examples:
+        _, *words = example.strip().partition("  ")[0].split()
+        assert parse_arguments(parser, words).command == words[0]
+
+
+def test_a_usage_line_has_one_placeholder_for_logins_and_tls_after_the_other_options() -> None:
+    for name, command in build_parser()._known.items():
+        if "--cacert" in command._option_string_actions:
+            before, placeholder, after = command.format_usage().partition("[LOGIN AND TLS OPTIONS]")
+            assert placeholder and "--cacert" not in before and not re.search(r"\[--?\w", after), name
+            assert "--cacert FILE" in command.format_help().partition("login and TLS options:")[2], name
 
 
 def test_a_parser_for_one_command_has_the_same_options_and_no_other_command() -> None:
@@ -223,7 +247,7 @@ def test_host_and_port_may_be_separate_arguments(command: str) -> None:
 
 
 def test_help_is_a_command_too() -> None:
-    assert "reshard" in shoal_process("help").out
+    assert "set-timeout" in shoal_process("help").out
     assert "examples:\n  shoal fix" in shoal_process("help", "fix").out
 
 
@@ -234,7 +258,9 @@ def test_help_is_a_command_too() -> None:
         (["chekc", SEED], "did you mean check?"),
         (["CHECK", SEED], "did you mean check?"),
         (["help", "rebalence"], "did you mean rebalance?"),
-        (["xyz"], "see shoal --help for all commands"),
+        (["xyz"], "see shoal help for all commands"),
+        (["start"], "did you mean up?"),
+        (["start", "7001"], "did you mean restart?"),
         (["create", SEED, "--replcias=2"], "did you mean --replicas?"),
         (["reshard", SEED, "--solts", "2"], "did you mean --slots?"),
     ],
