@@ -11,6 +11,7 @@ from shoal.cli.migration.progress import progress_for
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import CALL_TIMEOUT, Credentials
 from shoal.cli.transfer.comparison import Kind
+from shoal.cli.transfer.coverage import warn_of_no_key, warn_of_unlisted_databases
 from shoal.cli.transfer.dataset import Dataset, open_source
 from shoal.cli.transfer.scan import count_matching, matching
 from shoal.cli.transfer.verifier import Finding, Findings, list_unmatched, verify
@@ -51,7 +52,8 @@ async def run_compare(
         named = [side.database for side in (first, second) if side.database is not None]
         if len(set(named)) < 2 and set(a.incarnations.values()) & set(b.incarnations.values()):
             raise CliError(f"{first.address} and {second.address} lead to the same data; name two copies")
-        pairs = {named[0]: named[-1]} if named else {each: each for each in sorted({*sizes_a, *sizes_b})}
+        # INFO only adds databases: a Sentinel, a proxy or a hosted service may list none.
+        pairs = {named[0]: named[-1]} if named else {each: each for each in sorted({0, *sizes_a, *sizes_b})}
         total = 0
         for database in pairs.keys() & sizes_a.keys():
             total += sizes_a[database] if pattern is None else await count_matching(a, database, pattern)
@@ -59,14 +61,19 @@ async def run_compare(
         with progress_for(printer, "Comparing", "Compared") as progress:
             progress.begin(0, total)
             for in_a, in_b in pairs.items():
-                has_a = await _select(a, in_a, is_required=bool(named) or in_a in sizes_a)
-                has_b = await _select(b, in_b, is_required=bool(named) or in_b in sizes_b)
+                has_a = await _select(a, in_a, is_required=bool(named) or in_a in (0, *sizes_a))
+                has_b = await _select(b, in_b, is_required=bool(named) or in_b in (0, *sizes_b))
                 if has_a and has_b:
                     await verify(a, b, selection, findings, progress)
                 elif has_a:
                     await list_unmatched(a, Kind.ONLY_IN_A, selection, findings)
                 else:
                     await list_unmatched(b, Kind.ONLY_IN_B, selection, findings)
+        if findings.compared and not named:
+            for side in (a, b):
+                await warn_of_unlisted_databases(side, printer)
+    if not findings.compared:
+        warn_of_no_key("A or B", printer, has_pattern=pattern is not None)
     _report(findings, printer, shows_databases=not named and any(pairs))
     return 1 if findings.counts else 0
 

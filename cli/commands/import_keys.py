@@ -39,6 +39,7 @@ from shoal.cli.topology.reports import print_check
 from shoal.cli.topology.standalone import SingleConnection, StandaloneGroup, open_any
 from shoal.cli.transfer.arrivals import ArrivalCounts, Arrivals, open_arrivals, print_result
 from shoal.cli.transfer.conflicts import Conflicts, ConflictSummary, open_conflicts
+from shoal.cli.transfer.coverage import warn_of_no_key, warn_of_unlisted_databases
 from shoal.cli.transfer.dataset import Dataset, open_source
 from shoal.cli.transfer.direct_import import NEEDED_COMMANDS, DirectImporter, may_evict, needs_migrate
 from shoal.cli.transfer.importer import TARGET_IS_FULL, Importer, Transfer
@@ -105,6 +106,8 @@ async def run_import(
         indexed = await _find_indexed_databases(reader) if "shoal_version" in info else [0]
         wanted = _choose_databases(source, sizes, indexed, source_database, target_database)
         await cluster.require_database(wanted[0].target)
+        if source_database is None and not sizes:
+            await warn_of_unlisted_databases(reader, printer)
         transfers = [each for each in wanted if await cluster.has_database(each.target)]
         if pattern is not None:
             transfers = [
@@ -180,8 +183,9 @@ async def _count_remaining(job: Job) -> tuple[int, dict[int, int]]:
     sizes = await job.source.count_keys()
     left = 0
     for each in job.transfers:
-        # INFO also counts keys that do not match, and the copies that a migration hides.
-        if sizes.pop(each.source, 0) and not job.copy:
+        # INFO may omit the database. It also counts keys that do not match, or that a migration hides.
+        sizes.pop(each.source, None)
+        if not job.copy:
             left += await count_matching(job.source, each.source, job.pattern)
     return left, sizes
 
@@ -194,6 +198,8 @@ def _report_problems(job: Job, outcome: Outcome, left: int) -> int:
     outcome.unsupported.report(printer)
     job.rules.report(printer)
     outcome.counts.report(printer)
+    if not (outcome.counts.sent or outcome.conflicts.total or outcome.unsupported.total or left):
+        warn_of_no_key(str(source), printer, has_pattern=job.pattern is not None)
     if outcome.why_kept:
         printer.warning(f"{source} keeps {count(left, 'key')}, because {outcome.why_kept}")
         return 0

@@ -46,6 +46,10 @@ class ArrivalCounts:
     evicted: int = 0
     """All evictions meanwhile, including those of other keys."""
 
+    @property
+    def sent(self) -> int:
+        return self.held + self.missing + self.deleted
+
     def report(self, printer: Printer) -> None:
         if self.missing:
             printer.error(
