@@ -19,6 +19,7 @@ from shoal.cli.network.replies import Reply
 from shoal.cli.topology.discovery import Cluster
 from shoal.cli.transfer.router import Router
 from shoal.cli.transfer.scan import scan
+from shoal.cli.transfer.selection import ALL_KEYS, Selection
 from shoal.cluster.slots import key_slot
 
 _NAMED = 10
@@ -42,8 +43,8 @@ class Rule(NamedTuple):
         return "TS.CREATERULE", *self[:2], "AGGREGATION", *self[2:]
 
 
-async def read_compaction_rules(source: Router, selection: Command = ()) -> list[Rule]:
-    """Return the rules of the selected database. `selection` has options for SCAN.
+async def read_compaction_rules(source: Router, selection: Selection = ALL_KEYS) -> list[Rule]:
+    """Return the rules of the selected database.
 
     Raises UnreadableRulesError.
     """
@@ -52,7 +53,7 @@ async def read_compaction_rules(source: Router, selection: Command = ()) -> list
         return []
     rules: list[Rule] = []
     try:
-        async with scan(source, (*selection, "TYPE", "TSDB-TYPE")) as key_lists:
+        async with scan(source, selection._replace(type_name="TSDB-TYPE")) as key_lists:
             async for keys in key_lists:
                 (infos,) = await source.call_each(keys, b"TS.INFO")
                 for key, info in infos.items():

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import NamedTuple
 
 from shoal.cli.console.output import Json, Printer, text_of
@@ -13,7 +14,8 @@ from shoal.cli.network.client import CALL_TIMEOUT, Credentials
 from shoal.cli.transfer.comparison import Kind
 from shoal.cli.transfer.coverage import warn_of_no_key, warn_of_unlisted_databases
 from shoal.cli.transfer.dataset import Dataset, open_source
-from shoal.cli.transfer.scan import count_matching, matching
+from shoal.cli.transfer.scan import count_matching
+from shoal.cli.transfer.selection import Selection
 from shoal.cli.transfer.verifier import Finding, Findings, list_unmatched, verify
 
 _DESCRIPTIONS = {
@@ -35,11 +37,12 @@ class Side(NamedTuple):
 
 
 async def run_compare(
-    first: Side, second: Side, printer: Printer, *, pattern: bytes | None, timeout_ms: int
+    first: Side, second: Side, printer: Printer, *, patterns: Sequence[bytes], timeout_ms: int
 ) -> int:
     """Compare all databases, or the one that the URLs name. Returns 1 if any key differs."""
     timeout = CALL_TIMEOUT + timeout_ms / 1000
     findings = Findings()
+    selection = Selection(tuple(patterns))
     async with (
         open_source(first.address, first.credentials) as cluster_a,
         open_source(second.address, second.credentials) as cluster_b,
@@ -56,8 +59,7 @@ async def run_compare(
         pairs = {named[0]: named[-1]} if named else {each: each for each in sorted({0, *sizes_a, *sizes_b})}
         total = 0
         for database in pairs.keys() & sizes_a.keys():
-            total += sizes_a[database] if pattern is None else await count_matching(a, database, pattern)
-        selection = matching(pattern)
+            total += await count_matching(a, database, selection) if patterns else sizes_a[database]
         with progress_for(printer, "Comparing", "Compared") as progress:
             progress.begin(0, total)
             for in_a, in_b in pairs.items():
@@ -73,7 +75,7 @@ async def run_compare(
             for side in (a, b):
                 await warn_of_unlisted_databases(side, printer)
     if not findings.compared:
-        warn_of_no_key("A or B", printer, has_pattern=pattern is not None)
+        warn_of_no_key("A or B", printer, has_pattern=bool(patterns))
     _report(findings, printer, shows_databases=not named and any(pairs))
     return 1 if findings.counts else 0
 

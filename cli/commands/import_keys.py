@@ -47,7 +47,8 @@ from shoal.cli.transfer.journal import open_journal
 from shoal.cli.transfer.key_copier import KeyCopier, Orphans
 from shoal.cli.transfer.memory_check import MemoryCheck
 from shoal.cli.transfer.payload_writer import PayloadWriter, Unsupported
-from shoal.cli.transfer.scan import count_matching, matching
+from shoal.cli.transfer.scan import count_matching
+from shoal.cli.transfer.selection import Selection
 
 _PROBE_TTL_MS = 60_000
 _RESUME = "The keys that have not arrived are still on the source. Run this again to resume."
@@ -71,7 +72,7 @@ class Job:
     source: Dataset
     target: Dataset
     transfers: Sequence[Transfer]
-    pattern: bytes | None
+    selection: Selection
     options: MigrateOptions
     copy: bool
     rules: CompactionRuleCopier
@@ -88,7 +89,7 @@ async def run_import(
     source_credentials: Credentials,
     source_database: int | None,
     target_database: int | None,
-    pattern: bytes | None,
+    patterns: Sequence[bytes],
     copy: bool,
     force: bool,
 ) -> int:
@@ -109,12 +110,13 @@ async def run_import(
         if source_database is None and not sizes:
             await warn_of_unlisted_databases(reader, printer)
         transfers = [each for each in wanted if await cluster.has_database(each.target)]
-        if pattern is not None:
+        selection = Selection(tuple(patterns))
+        if patterns:
             transfers = [
-                each._replace(keys=await count_matching(reader, each.source, pattern)) for each in transfers
+                each._replace(keys=await count_matching(reader, each.source, selection)) for each in transfers
             ]
         target = Dataset(cluster, "the target", timeout)
-        job = Job(reader, target, transfers, pattern, options, copy, CompactionRuleCopier(cluster), printer)
+        job = Job(reader, target, transfers, selection, options, copy, CompactionRuleCopier(cluster), printer)
         await _select(job, transfers[0])
         await _require_room(job, force=force)
         has_functions = await copy_libraries(_any_primary(reader), cluster, printer, replace=options.replace)
@@ -163,7 +165,7 @@ async def _require_room(job: Job, *, force: bool) -> None:
     if await memory_check.read_limits():
         for each in job.transfers:
             await job.source.select(each.source)
-            await memory_check.measure(job.source, each.target, selection=matching(job.pattern))
+            await memory_check.measure(job.source, each.target, selection=job.selection)
         await job.source.reload()  # that may have taken long
     memory_check.require(job.printer, force=force)
 
@@ -186,7 +188,7 @@ async def _count_remaining(job: Job) -> tuple[int, dict[int, int]]:
         # INFO may omit the database. It also counts keys that do not match, or that a migration hides.
         sizes.pop(each.source, None)
         if not job.copy:
-            left += await count_matching(job.source, each.source, job.pattern)
+            left += await count_matching(job.source, each.source, job.selection)
     return left, sizes
 
 
@@ -199,7 +201,7 @@ def _report_problems(job: Job, outcome: Outcome, left: int) -> int:
     job.rules.report(printer)
     outcome.counts.report(printer)
     if not (outcome.counts.sent or outcome.conflicts.total or outcome.unsupported.total or left):
-        warn_of_no_key(str(source), printer, has_pattern=job.pattern is not None)
+        warn_of_no_key(str(source), printer, has_pattern=bool(job.selection.patterns))
     if outcome.why_kept:
         printer.warning(f"{source} keeps {count(left, 'key')}, because {outcome.why_kept}")
         return 0
@@ -327,7 +329,7 @@ async def _migrate_keys(job: Job, link: Client) -> Outcome:
                 await job.source.select(each.source)
                 found = await _read_rules(job)
                 with printed_if_interrupted(() if copy else found, printer):
-                    await importer.send(each.target, matching(job.pattern), progress)
+                    await importer.send(each.target, job.selection, progress)
                     await job.rules.copy(found, conflicts)
             return Outcome(await arrivals.count(), conflicts.summary(names_all=printer.as_json), why_kept)
         except CliError as problem:
@@ -384,7 +386,7 @@ async def _find_journal(job: Job, transfer: Transfer, folder: Path | None) -> tu
     A journal is named after one node of each side, so that it is found through any address. An import with
     another pattern has its own: a move deletes all keys of its journal.
     """
-    pattern = "" if job.pattern is None else f"/{job.pattern.hex()}"
+    pattern = "".join(f"/{each.hex()}" for each in sorted(job.selection.patterns))
     import_ids = [
         f"{node_id}/{transfer.source}/{transfer.target}{pattern}"
         for node_id in await _node_ids(job.source.cluster)
@@ -408,11 +410,10 @@ async def _node_ids(cluster: Cluster) -> list[str]:
 
 async def _copy(job: Job, importers: Sequence[Importer], conflicts: Conflicts) -> None:
     """Copy the keys and the compaction rules of all databases."""
-    selection = matching(job.pattern)
     with progress_for(job.printer, "Copying" if job.copy else "Moving") as progress:
         progress.begin(0, sum(importer.transfer.keys for importer in importers))
         for importer in importers:
-            await importer.send(selection, progress)
+            await importer.send(job.selection, progress)
     for importer in importers:
         await importer.confirm(with_replicas=not job.copy)
         importer.list_arrivals()
@@ -424,7 +425,7 @@ async def _copy(job: Job, importers: Sequence[Importer], conflicts: Conflicts) -
 async def _read_rules(job: Job) -> list[Rule]:
     """Read the source's compaction rules. Only a copy goes on without them: a move would destroy them."""
     try:
-        return await read_compaction_rules(job.source, matching(job.pattern))
+        return await read_compaction_rules(job.source, job.selection)
     except UnreadableRulesError as problem:
         if not job.copy:
             raise

@@ -25,10 +25,12 @@ def _add_force(parser: ArgumentParser) -> None:
 def _add_match(parser: ArgumentParser) -> None:
     parser.add_argument(
         "--match",
-        dest="pattern",
+        dest="patterns",
+        action="append",
+        default=[],
         type=os.fsencode,
         metavar="PATTERN",
-        help="only the keys that match this pattern, as in SCAN",
+        help="only the keys that match this pattern, as in SCAN; repeat it for several",
     )
 
 

@@ -2,7 +2,7 @@
 
 - pipeline.py: batches flow from a source to a sink. Start here.
 - router.py, dataset.py, clock.py: one side, a server or a cluster, which may reshard or fail over.
-- scan.py: listing its keys without missing one. coverage.py: warning if a scan proves little.
+- selection.py, scan.py: listing its keys without missing one. coverage.py: warning if a scan proves little.
 - formats.py, conversion.py, payload_writer.py: writing DUMP payloads in the format that the target reads.
 - plain_strings.py: the faster way for short strings. request_limits.py: values that can never be sent.
 - comparison.py: comparing keys. large_values.py: copying a value in chunks.

@@ -27,6 +27,7 @@ from shoal.cli.transfer.arrivals import Arrivals
 from shoal.cli.transfer.conflicts import Conflicts
 from shoal.cli.transfer.router import Router
 from shoal.cli.transfer.scan import NodeScan, by_owner
+from shoal.cli.transfer.selection import Selection
 from shoal.support.error_texts import KnownError
 
 NEEDED_COMMANDS = "DUMP, PTTL, EVAL and DEL on the source, and EXISTS on the target"
@@ -95,7 +96,7 @@ class DirectImporter:
         self._database = 0
         self._conflicts = conflicts
 
-    async def send(self, database: int, selection: Command, progress: ProgressDisplay) -> None:
+    async def send(self, database: int, selection: Selection, progress: ProgressDisplay) -> None:
         """Send the source's selected database into `database`."""
         self._database = database
         await self._target.select(database)

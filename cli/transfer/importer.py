@@ -14,7 +14,6 @@ from typing import NamedTuple
 
 from shoal.cli.errors import CliError, ReplyError
 from shoal.cli.migration.progress import ProgressDisplay
-from shoal.cli.network.client import Command
 from shoal.cli.tasks import with_grace_period
 from shoal.cli.transfer.arrivals import Arrivals
 from shoal.cli.transfer.dataset import Dataset
@@ -22,6 +21,7 @@ from shoal.cli.transfer.journal import Entry, Journal
 from shoal.cli.transfer.key_copier import GRACE_SECONDS, KeyCopier
 from shoal.cli.transfer.pipeline import run_pipeline
 from shoal.cli.transfer.scan import scan
+from shoal.cli.transfer.selection import Selection
 from shoal.cli.transfer.source_deletion import compare_with_source, delete_unchanged
 
 TARGET_IS_FULL = "the target is full."
@@ -70,8 +70,8 @@ class Importer:
         await self._source.select(self.transfer.source)
         await self._target.select(self.transfer.target)
 
-    async def send(self, selection: Command, progress: ProgressDisplay) -> None:
-        """Copy every key that SCAN finds with the options in `selection`."""
+    async def send(self, selection: Selection, progress: ProgressDisplay) -> None:
+        """Copy every key of the selection."""
         await self.select()
         async with scan(self._source, selection) as key_lists:
             await run_pipeline(self._source, key_lists, self._copier, progress)

@@ -19,6 +19,7 @@ from shoal.cli.topology.discovery import Cluster, expect_integer
 from shoal.cli.topology.info import read_info
 from shoal.cli.transfer.router import Router
 from shoal.cli.transfer.scan import NodeScan, by_owner
+from shoal.cli.transfer.selection import ALL_KEYS, Selection
 from shoal.cluster.slot_sets import ALL_SLOTS
 from shoal.cluster.slots import key_slot
 
@@ -72,11 +73,11 @@ class MemoryCheck:
         return bool(self._limited)
 
     async def measure(
-        self, source: Router, into: int, slots: int = ALL_SLOTS, selection: Command = ()
+        self, source: Router, into: int, slots: int = ALL_SLOTS, selection: Selection = ALL_KEYS
     ) -> None:
         """Add the memory that the source's selected database will need on each primary.
 
-        `into` is the database on the target, and `selection` has options for SCAN.
+        `into` is the database on the target.
         """
         await self._cluster.select(into)
         self._owners = self._cluster.key_owners()
@@ -86,7 +87,7 @@ class MemoryCheck:
             except ConnectionLostError as error:
                 self._failure = str(error)
 
-    async def _measure_node(self, source: Client, slots: int, selection: Command) -> None:
+    async def _measure_node(self, source: Client, slots: int, selection: Selection) -> None:
         loads: dict[str, _Load] = defaultdict(_Load)
         try:
             async for keys in NodeScan(source, selection):

@@ -23,6 +23,7 @@ from shoal.cli.topology.discovery import expect_text
 from shoal.cli.topology.standalone import SingleConnection
 from shoal.cli.topology.views import NodeEntry, Topology, own_entry, parse_cluster_nodes, slots_in
 from shoal.cli.transfer.router import Backoff, Router, is_outage, is_temporary
+from shoal.cli.transfer.selection import ALL_KEYS, Selection
 from shoal.cluster.slot_sets import ALL_SLOTS, bits_of, ranges_of
 from shoal.cluster.slots import key_slot
 
@@ -32,17 +33,12 @@ _NODES = ("CLUSTER", "NODES")
 KeyLists = AsyncGenerator[list[bytes], None]
 
 
-def matching(pattern: bytes | None) -> Command:
-    """Return the options of SCAN for a glob pattern, if there is one."""
-    return () if pattern is None else ("MATCH", pattern)
-
-
 class NodeScan:
     """One full SCAN on one connection. It may return a key in two steps."""
 
-    def __init__(self, link: Client, options: Command = ()) -> None:
+    def __init__(self, link: Client, selection: Selection = ALL_KEYS) -> None:
         self._link = link
-        self._options = options
+        self._selection = selection
         self._cursor: bytes | None = None
 
     def __aiter__(self) -> NodeScan:
@@ -51,10 +47,11 @@ class NodeScan:
     async def __anext__(self) -> list[bytes]:
         if self._cursor == b"0":
             raise StopAsyncIteration
-        match await self._step(("SCAN", self._cursor or b"0", "COUNT", _SCAN_COUNT, *self._options)):
+        options = ("COUNT", _SCAN_COUNT, *self._selection.scan_options)
+        match await self._step(("SCAN", self._cursor or b"0", *options)):
             case [bytes() as cursor, list() as keys]:
                 self._cursor = cursor
-                return list({key: None for key in keys if isinstance(key, bytes)})
+                return self._selection.narrow(list({key: None for key in keys if isinstance(key, bytes)}))
             case ReplyError() as error:
                 raise ReplyError(f"{error} (scanning {self._link.address})")
             case reply:
@@ -93,8 +90,8 @@ class _Coverage:
 class _ObservedScan(NodeScan):
     """A scan that reports the node's slots just before and after each step."""
 
-    def __init__(self, link: Client, options: Command, observe: Callable[[NodeEntry], None]) -> None:
-        super().__init__(link, options)
+    def __init__(self, link: Client, selection: Selection, observe: Callable[[NodeEntry], None]) -> None:
+        super().__init__(link, selection)
         self._observe = observe
 
     async def _step(self, command: Command) -> Reply:
@@ -107,19 +104,19 @@ class _ObservedScan(NodeScan):
         return reply
 
 
-def scan(router: Router, options: Command = ()) -> aclosing[KeyLists]:
-    """List the keys of the selected database. A key may come more than once. `options` are those of SCAN."""
-    return aclosing(_scan_shards(router, options) if router.is_sharded else _scan_whole(router, options))
+def scan(router: Router, selection: Selection = ALL_KEYS) -> aclosing[KeyLists]:
+    """List the keys of the selected database. A key may come more than once."""
+    return aclosing(_scan_shards(router, selection) if router.is_sharded else _scan_whole(router, selection))
 
 
-async def count_matching(router: Router, database: int, pattern: bytes | None) -> int:
+async def count_matching(router: Router, database: int, selection: Selection) -> int:
     """Select a database and count its matching keys. Those that a scan repeats count again."""
     await router.select(database)
-    async with scan(router, matching(pattern)) as key_lists:
+    async with scan(router, selection) as key_lists:
         return sum([len(keys) async for keys in key_lists])
 
 
-async def _scan_whole(router: Router, options: Command) -> KeyLists:
+async def _scan_whole(router: Router, selection: Selection) -> KeyLists:
     """Scan a database that is on one node, and again if it has not stayed in that process."""
 
     def placement() -> list[tuple[str, int]]:
@@ -133,7 +130,7 @@ async def _scan_whole(router: Router, options: Command) -> KeyLists:
         link = router.cluster.key_connection(router.owner_of(b""))
         try:
             await _require_serving(link, ALL_SLOTS)
-            async for keys in NodeScan(link, options):
+            async for keys in NodeScan(link, selection):
                 backoff.reset()
                 yield keys
         except (ConnectionLostError, ReplyError) as error:
@@ -146,14 +143,14 @@ async def _scan_whole(router: Router, options: Command) -> KeyLists:
             return
 
 
-async def _scan_shards(router: Router, options: Command) -> KeyLists:
+async def _scan_shards(router: Router, selection: Selection) -> KeyLists:
     """Scan the primaries in turn, until every slot is complete."""
     pending = ALL_SLOTS
     backoff = router.backoff()
     while pending:
         pending_before = pending
         for owner in list(router.incarnations):
-            shard = _ShardScan(router, owner, options)
+            shard = _ShardScan(router, owner, selection)
             try:
                 async with aclosing(shard.run(pending)) as key_lists:
                     async for keys in key_lists:
@@ -178,10 +175,10 @@ async def _wait_for_slots(pending: int, backoff: Backoff) -> None:
 class _ShardScan:
     """One scan of a primary, and of the importers of those slots that stay open meanwhile."""
 
-    def __init__(self, router: Router, owner: str, options: Command) -> None:
+    def __init__(self, router: Router, owner: str, selection: Selection) -> None:
         self._router = router
         self._owner = owner
-        self._options = options
+        self._selection = selection
         self._incarnations = router.incarnations
         self.complete = 0
         """The slots whose keys have all been listed."""
@@ -213,7 +210,7 @@ class _ShardScan:
         await _require_serving(link, coverage.slots)
         wanted = set(slots_in(ranges_of(coverage.slots)))
         wants_all = coverage.slots == self._entry(node_id).slot_bits
-        async for keys in _ObservedScan(link, self._options, coverage.narrow):
+        async for keys in _ObservedScan(link, self._selection, coverage.narrow):
             if not coverage.slots:
                 break
             yield keys if wants_all else [key for key in keys if key_slot(key) in wanted]

@@ -16,12 +16,12 @@ from typing import NamedTuple
 import trio
 
 from shoal.cli.migration.progress import ProgressDisplay
-from shoal.cli.network.client import Command
 from shoal.cli.transfer.comparison import Comparison, Difference, Kind
 from shoal.cli.transfer.dataset import Batch, Dataset
 from shoal.cli.transfer.pipeline import run_pipeline
 from shoal.cli.transfer.scan import scan
 from shoal.cli.transfer.scratch import open_scratch_database
+from shoal.cli.transfer.selection import Selection
 
 _RECHECK_PAUSES_SECONDS = (0.5, 0.5, 1.0, 2.0)
 _KEYS_LISTED = 1000
@@ -80,9 +80,9 @@ def _state_of(difference: Difference) -> int:
 
 
 async def verify(
-    a: Dataset, b: Dataset, selection: Command, findings: Findings, progress: ProgressDisplay
+    a: Dataset, b: Dataset, selection: Selection, findings: Findings, progress: ProgressDisplay
 ) -> None:
-    """Compare the selected databases, and add the result to `findings`. `selection` has options for SCAN."""
+    """Compare the selected databases, and add the result to `findings`."""
     with open_scratch_database() as scratch:
         suspects = _Suspects(scratch)
         verifier = _Verifier(a, b, suspects, findings)
@@ -97,7 +97,7 @@ async def verify(
                 await verifier.recheck(is_last=number == len(_RECHECK_PAUSES_SECONDS))
 
 
-async def list_unmatched(side: Dataset, kind: Kind, selection: Command, findings: Findings) -> None:
+async def list_unmatched(side: Dataset, kind: Kind, selection: Selection, findings: Findings) -> None:
     """Add all keys of the selected database to `findings`, because the other side has no such database."""
     async with scan(side, selection) as key_lists:
         async for keys in key_lists:

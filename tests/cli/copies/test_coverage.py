@@ -54,3 +54,12 @@ def test_a_run_that_sees_no_key_warns(servers, options):
         done = shoal(*command, *options, "--json")
         (warning,) = done.document["warnings"]
         assert (done.status, "no key" in warning.lower(), "--match" in warning) == (0, True, bool(options))
+
+
+def test_several_patterns_add_up(servers):
+    a, b = servers
+    a.ask("MSET", "user:1", 1, "user:2", 2, "order:1", 3, "cache:2", 4)
+    patterns = ("--match", "user:*", "--match", "[^c]*:1", "--json")
+    assert shoal("compare", a.address, b.address, *patterns).document["different_keys"] == 3
+    assert shoal("import", b.address, "--from", a.address, *patterns).document["imported_keys"] == 3
+    assert (a.ask("KEYS", "*"), sorted(b.ask("KEYS", "*"))) == (["cache:2"], ["order:1", "user:1", "user:2"])
