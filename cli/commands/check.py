@@ -29,7 +29,7 @@ from shoal.cli.topology.discovery import Cluster, open_cluster
 from shoal.cli.topology.health import Health, check_slots
 from shoal.cli.topology.key_counts import KeyCounts, count_everywhere
 from shoal.cli.topology.migrations import Migration, running_migrations
-from shoal.cli.topology.reports import describe_health, describe_nodes, print_check, print_summary
+from shoal.cli.topology.reports import describe_health, describe_nodes, print_full_check, print_summary
 from shoal.cli.topology.views import Topology
 from shoal.cluster.slot_sets import bits_of, ranges_to_bits
 from shoal.cluster.slots import SLOT_COUNT
@@ -63,7 +63,7 @@ async def run_check(
     states = facts.states
     health = check_slots(view, facts.key_counts)
     print_summary(view, printer)
-    print_check(view, health, printer, owners=search_multiple_owners)
+    print_full_check(view, health, printer, owners=search_multiple_owners)
     are_slots_sound = health.sound and not (search_multiple_owners and health.multiple_owners)
 
     poll = poll_from_view(view, states, facts.migrations)

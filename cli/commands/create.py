@@ -94,6 +94,8 @@ async def run_create(
             report(f"The cluster is not ready, and made no progress for {READY_TIMEOUT:g} seconds: {reason}")
         health = check_slots(cluster.view)
         print_check(cluster.view, health, printer)
+        if printer.is_brief and health.sound and is_ready:
+            printer.ok(f"The cluster serves, with {count(len(cluster.view.nodes), 'node')}.")
         if existing is not None and existing.replacements:  # a whole shard may have been given up
             for finding in too_few_voters(poll_from_view(cluster.view, {})):
                 printer.warning(str(finding))
@@ -251,15 +253,24 @@ def _refuse_used_epochs(nodes: Sequence[LiveNode]) -> None:
 
 
 def _show_shards(shards: Sequence[Shard], printer: Printer) -> None:
+    if printer.is_brief:
+        rows = [
+            (str(shard.primary), f"{shard.first}-{shard.last}", ", ".join(map(str, shard.replicas)) or "-")
+            for shard in shards
+        ]
+        printer.table(("primary", "slots", "replicas"), rows)
+    else:
+        _show_shards_as_redis_cli(shards, printer)
+    if any(shard.shared_hosts for shard in shards):
+        primary, replicas = ("master", "slaves") if printer.mimics_redis_cli else ("primary", "replicas")
+        printer.warning(f"Some {replicas} are in the same host as their {primary}")
+
+
+def _show_shards_as_redis_cli(shards: Sequence[Shard], printer: Printer) -> None:
     nodes = sum(1 + len(shard.replicas) for shard in shards)
-    amount = f"{nodes} nodes" if printer.mimics_redis_cli else count(nodes, "node")
-    primary = "master" if printer.mimics_redis_cli else "primary"
-    replicas = "slaves" if printer.mimics_redis_cli else "replicas"
-    printer.step(f"Performing hash slots allocation on {amount}...")
+    printer.step(f"Performing hash slots allocation on {nodes} nodes...")
     for number, shard in enumerate(shards):
-        printer.line(f"{primary.title()}[{number}] -> Slots {shard.first} - {shard.last}")
+        printer.line(f"Master[{number}] -> Slots {shard.first} - {shard.last}")
     for shard in shards:
         for replica in shard.replicas:
             printer.line(f"Adding replica {replica} to {shard.primary}")
-    if any(shard.shared_hosts for shard in shards):
-        printer.warning(f"Some {replicas} are in the same host as their {primary}")

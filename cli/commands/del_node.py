@@ -15,6 +15,7 @@ from shoal.cli.errors import CliError, ConnectionLostError, ReplyError
 from shoal.cli.local.journal import Journal
 from shoal.cli.migration.capacity import require_durable_replicas, warn_if_too_large
 from shoal.cli.migration.key_mover import MigrateOptions
+from shoal.cli.migration.plan_display import show_moves
 from shoal.cli.migration.plan_runner import move_slots, report_dry_run
 from shoal.cli.migration.preparation import require_movable, resumed_moves
 from shoal.cli.network.addresses import Address
@@ -22,7 +23,6 @@ from shoal.cli.network.client import Client, Credentials, connected
 from shoal.cli.tasks import for_each
 from shoal.cli.topology import planned
 from shoal.cli.topology.conditions import possible_winners, reported_conditions
-from shoal.cli.topology.databases import moving_databases
 from shoal.cli.topology.discovery import Cluster, expect_ok, open_cluster, read_node
 from shoal.cli.topology.former_members import AlreadyReset, find_former_member
 from shoal.cli.topology.info import read_info
@@ -61,7 +61,7 @@ async def run_del_node(
     caller will delete the node's files. The node must then answer, because they may be the only copy.
     """
     async with open_cluster(seed, credentials) as cluster:
-        printer.step(f"Removing node {node_id} from cluster {seed}")
+        printer.trace(f"Removing node {node_id} from cluster {seed}")
         node = await _find_node(cluster, node_id)
         if isinstance(node, Unreachable):
             if deletes_files:
@@ -162,7 +162,7 @@ async def _reset(link: Client, printer: Printer) -> None:
     """Reset the node so that it redirects its clients. Other servers and Shoal before 0.6 cannot do that."""
     (reply,) = await link.call_many([("CLUSTER", "RESET", "HARD", "REDIRECT")])
     if isinstance(reply, ReplyError) and any(error.matches(reply) for error in _UNKNOWN_OPTION):
-        printer.step("Sending CLUSTER RESET SOFT to the deleted node.")
+        printer.trace("Sending CLUSTER RESET SOFT to the deleted node.")
         expect_ok(await link.call("CLUSTER", "RESET", "SOFT"), "resetting it")
         printer.line("Stop it now: clients that still use it get CLUSTERDOWN.")
     else:
@@ -203,11 +203,7 @@ async def _plan_drain(cluster: Cluster, node: LiveNode, printer: Printer) -> lis
         arriving = Counter(opened.target for opened in open_slots)
         sizes = {other.id: other.slot_count + arriving[other.id] for other in targets}
         moves += plan_drain(node.id, stable, sizes)
-    for move in moves:
-        target = view.find(move.target).address
-        printer.line(f"Moving {count(len(move.slots), 'slot')} from {node.address} to {target}")
-    for line in moving_databases(view, moves):
-        printer.line(line)
+    await show_moves(cluster, moves, printer)
     return moves
 
 
@@ -308,7 +304,7 @@ async def _reassign_replicas(cluster: Cluster, node: LiveNode, printer: Printer)
 async def _forget(cluster: Cluster, node_id: str, printer: Printer) -> None:
     """Send CLUSTER FORGET to all other nodes concurrently, so that gossip cannot add the node again."""
     _journal(node_id).save(True)
-    printer.step("Sending CLUSTER FORGET messages to the cluster...")
+    printer.trace("Sending CLUSTER FORGET messages to the cluster...")
 
     async def forget(other: LiveNode) -> None:
         try:

@@ -158,7 +158,10 @@ async def _report_without_repair(
     outages = await _check_service(cluster, printer, has_acted=has_recovered)
     health = check_slots(cluster.view)
     printer.document(_document(cluster.view, health, repairs, 0, outages=outages))
-    return 0 if health.sound and not (repairs or outages) else 1
+    is_sound = health.sound and not (repairs or outages)
+    if is_sound and printer.is_brief:
+        printer.ok("The cluster serves again." if has_recovered else "Nothing to repair.")
+    return 0 if is_sound else 1
 
 
 async def _check_service(cluster: Cluster, printer: Printer, *, has_acted: bool) -> list[Json]:
@@ -257,7 +260,8 @@ async def _diagnose(
     searched = range(SLOT_COUNT) if search_multiple_owners else suspects
     held = await count_with_hidden_keys(cluster, searched, printer)
     counts = {slot: held.get(slot, {}) for slot in (*suspects, *held)}
-    print_summary(view, printer)
+    if not printer.is_brief:
+        print_summary(view, printer)
     print_check(view, check_slots(view, counts), printer, owners=search_multiple_owners)
     successors: dict[str, str] = {}
     if missing_targets(view):

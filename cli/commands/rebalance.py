@@ -13,6 +13,7 @@ from shoal.cli.errors import CliError
 from shoal.cli.local.journal import Journal
 from shoal.cli.migration.capacity import require_durable_replicas, warn_if_too_large
 from shoal.cli.migration.key_mover import MigrateOptions
+from shoal.cli.migration.plan_display import show_moves
 from shoal.cli.migration.plan_runner import report_dry_run, run_plan
 from shoal.cli.migration.preparation import (
     RESUMING,
@@ -24,7 +25,6 @@ from shoal.cli.migration.saved_plans import encode_plan, remaining_moves
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Credentials
 from shoal.cli.tasks import for_each
-from shoal.cli.topology.databases import moving_databases
 from shoal.cli.topology.discovery import Cluster, open_cluster
 from shoal.cli.topology.health import OpenSlot
 from shoal.cli.topology.key_counts import bytes_to_move, keys_to_move
@@ -50,7 +50,10 @@ async def run_rebalance(
     simulate: bool,
     yes: bool = False,
 ) -> int:
-    """Move the fewest slots that give every primary its share of the slots, keys or bytes."""
+    """Move the fewest slots that give every primary its share of the slots, keys or bytes.
+
+    Like redis-cli, it does not ask, even on a terminal: a script that is started there has one too.
+    """
     async with open_cluster(seed, credentials) as cluster:
         open_slots = await require_movable(cluster, printer)
         view = cluster.view
@@ -63,7 +66,7 @@ async def run_rebalance(
             moves = await _plan(cluster, open_slots, shares, by, threshold)
             if moves:
                 total = float(sum(shares.values()))
-                printer.step(f"Rebalancing across {count(len(shares), 'node')}. Total weight = {total:.2f}")
+                printer.trace(f"Rebalancing across {count(len(shares), 'node')}. Total weight = {total:.2f}")
             elif use_empty_primaries:
                 _explain_no_empty_primary(view, printer)
         else:
@@ -71,13 +74,11 @@ async def run_rebalance(
         if not moves:
             if not simulate:
                 journal.delete()
-            printer.line(
-                f"*** No rebalancing needed! All nodes are within the {threshold:.2f}% threshold.",
-                "\x1b[33;1m",
-            )
+            _report_balanced(threshold, printer)
             printer.document({"moved_slots": 0, "moved_keys": 0, "moves": []})
             return 0
-        _show_plan(view, moves, printer)
+        await show_moves(cluster, moves, printer)
+        warn_of_emptied_primaries(view, moves, printer)
         ends_single_shard = check_may_split(view, printer)
         await require_durable_replicas(cluster, moves, printer, dry_run=simulate)
         await warn_if_too_large(cluster, moves, printer)
@@ -109,14 +110,12 @@ async def _plan(
     return moves + plan_by_load(slots, await _measure(cluster, by), shares, threshold)
 
 
-def _show_plan(view: Topology, moves: Sequence[Move], printer: Printer) -> None:
-    addresses = {node.id: node.address for node in view.nodes}
-    for move in moves:
-        amount = count(len(move.slots), "slot")
-        printer.line(f"Moving {amount} from {addresses[move.source]} to {addresses[move.target]}")
-    for line in moving_databases(view, moves):
-        printer.line(line)
-    warn_of_emptied_primaries(view, moves, printer)
+def _report_balanced(threshold: float, printer: Printer) -> None:
+    if printer.is_brief:
+        printer.ok(f"Nothing to move: every primary is within {threshold:g}% of its share.")
+    else:
+        text = f"*** No rebalancing needed! All nodes are within the {threshold:.2f}% threshold."
+        printer.line(text, "\x1b[33;1m")
 
 
 def _explain_no_empty_primary(view: Topology, printer: Printer) -> None:

@@ -14,6 +14,7 @@ from shoal.cli.errors import CliError
 from shoal.cli.local.journal import Journal
 from shoal.cli.migration.capacity import require_durable_replicas, warn_if_too_large
 from shoal.cli.migration.key_mover import MigrateOptions
+from shoal.cli.migration.plan_display import show_moves
 from shoal.cli.migration.plan_runner import report_dry_run, run_plan
 from shoal.cli.migration.preparation import (
     RESUMING,
@@ -25,7 +26,7 @@ from shoal.cli.migration.saved_plans import encode_plan, remaining_moves
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Credentials
 from shoal.cli.topology.databases import home_slot_ranges, moving_databases
-from shoal.cli.topology.discovery import open_cluster
+from shoal.cli.topology.discovery import Cluster, open_cluster
 from shoal.cli.topology.health import OpenSlot
 from shoal.cli.topology.lost_nodes import known_ids
 from shoal.cli.topology.names import NodeNames
@@ -36,6 +37,14 @@ from shoal.cli.topology.slot_plans import plan_named_slots, plan_reshard
 from shoal.cli.topology.views import LiveNode, SlotRange, Topology, slots_in
 from shoal.cluster.plans import Move
 from shoal.cluster.slots import slot_ranges
+
+_QUESTIONS = {
+    "--slots": ("How many slots?", "How many slots do you want to move (from 1 to 16384)?"),
+    "--to": ("To which node (port or address)?", "What is the receiving node ID?"),
+    "--from": ("From which nodes (comma-separated, or all)?", "Source node IDs, comma-separated, or all?"),
+    "--yes": ("Go ahead?", "Do you want to proceed with the proposed reshard plan?"),
+}
+"""The question that stands in for each option: for a person, and for a script that expects redis-cli's."""
 
 
 async def run_reshard(
@@ -58,13 +67,17 @@ async def run_reshard(
         view = cluster.view
         if databases:
             ranges = home_slot_ranges(view, databases)
-        if count is None and not ranges:
-            count = int(_ask("How many slots do you want to move (from 1 to 16384)?", "--slots"))
+        lacks_count = count is None and not ranges
+        lacks_sources = not (sources or ranges)
+        if (lacks_count or lacks_sources or not target) and printer.is_brief and sys.stdin.isatty():
+            _list_primaries(view, printer)
+        if lacks_count:
+            count = int(_ask("--slots", printer))
         names = NodeNames(seed, credentials)
         if not target:
-            target = await names.translate(_ask("What is the receiving node ID?", "--to"))
-        if not (sources or ranges):
-            sources = await names.translate_list(_ask("Source node IDs, comma-separated, or all?", "--from"))
+            target = await names.translate(_ask("--to", printer))
+        if lacks_sources:
+            sources = await names.translate_list(_ask("--from", printer))
         request = f"reshard {count} from {sources} to {view.find_member(target).entry.id}"
         journal = Journal("slots", known_ids(view.nodes[0]), request)
         moves = journal.read(partial(remaining_moves, view))
@@ -72,11 +85,11 @@ async def run_reshard(
             destination = view.find_primary(target)
             donors = _find_sources(view, sources or "all", destination)
             moves = _plan(donors, destination, count, ranges, open_slots)
-            _show_plan(view, moves, destination, printer)
+            await _show_plan(cluster, moves, destination, printer)
         else:
             printer.warning(RESUMING)
             if moves:
-                _show_plan(view, moves, view.find(moves[0].target), printer)
+                await _show_plan(cluster, moves, view.find(moves[0].target), printer)
         if not moves:
             if not dry_run:
                 journal.delete()
@@ -89,7 +102,7 @@ async def run_reshard(
         await warn_of_plan(cluster, with_moves(view, moves), printer)
         if dry_run:
             return report_dry_run(moves, printer)
-        if not confirm(printer, "Do you want to proceed with the proposed reshard plan?", assume_yes=yes):
+        if not confirm(printer, _question("--yes", printer), assume_yes=yes):
             printer.document({"moved_slots": 0, "moved_keys": 0, "moves": []})
             return 1
         if not ranges:  # named slots need no journal
@@ -144,7 +157,19 @@ def _plan(
     return first + plan_reshard(rest, destination.id, (count or 0) - len(started))
 
 
-def _show_plan(view: Topology, moves: Sequence[Move], destination: LiveNode, printer: Printer) -> None:
+async def _show_plan(
+    cluster: Cluster, moves: Sequence[Move], destination: LiveNode, printer: Printer
+) -> None:
+    if printer.is_brief:
+        await show_moves(cluster, moves, printer)
+    else:
+        _show_plan_as_redis_cli(cluster.view, moves, destination, printer)
+    warn_of_emptied_primaries(cluster.view, moves, printer)
+
+
+def _show_plan_as_redis_cli(
+    view: Topology, moves: Sequence[Move], destination: LiveNode, printer: Printer
+) -> None:
     total = sum(len(move.slots) for move in moves)
     printer.line()
     printer.line(f"Ready to move {count(total, 'slot')}.")
@@ -159,14 +184,30 @@ def _show_plan(view: Topology, moves: Sequence[Move], destination: LiveNode, pri
         printer.line(f"    Moving slots {ranges} from {move.source}")
     for line in moving_databases(view, moves):
         printer.line(f"    {line}")
-    warn_of_emptied_primaries(view, moves, printer)
 
 
-def _ask(question: str, option: str) -> str:
+def _list_primaries(view: Topology, printer: Printer) -> None:
+    rows = [
+        (
+            view.with_names(str(node.address)),
+            str(node.slot_count),
+            str(node.keys) if node.has_key_count else "?",
+        )
+        for node in sorted(view.primaries, key=lambda node: node.address)
+    ]
+    printer.table(("primary", "slots", "keys"), rows)
+
+
+def _question(option: str, printer: Printer) -> str:
+    brief, of_redis_cli = _QUESTIONS[option]
+    return brief if printer.is_brief else of_redis_cli
+
+
+def _ask(option: str, printer: Printer) -> str:
     """Prompt for a missing option."""
     if not sys.stdin.isatty():
         raise CliError(f"{option} is missing; give it when not at a terminal")
-    print_stderr(question, end=" ")
+    print_stderr(_question(option, printer), end=" ")
     answer = sys.stdin.readline().strip()
     if not answer or (option == "--slots" and not answer.isdecimal()):
         raise CliError(f"{answer!r} is no answer to that; give {option}")

@@ -62,6 +62,11 @@ class Printer:
         """Whether lines that redis-cli also prints must have its exact words, which scripts search for."""
         self._colored = self.is_terminal and "NO_COLOR" not in os.environ
 
+    @property
+    def is_brief(self) -> bool:
+        """Whether a person reads the lines. They are then few, and name nodes by address instead of ID."""
+        return not (self.as_json or self.mimics_redis_cli)
+
     def line(self, text: str = "", color: str = "") -> None:
         if self.as_json:
             return
@@ -72,6 +77,11 @@ class Printer:
 
     def step(self, text: str) -> None:
         self.line(f">>> {text}", _BOLD)
+
+    def trace(self, text: str) -> None:
+        """Print a step that scripts may look for, but that a person need not read."""
+        if not self.is_brief:
+            self.step(text)
 
     def ok(self, text: str) -> None:
         self.line(f"[OK] {text}", _GREEN)
@@ -114,12 +124,14 @@ class Printer:
 
 
 def confirm(printer: Printer, question: str, *, assume_yes: bool) -> bool:
-    """Ask for confirmation unless `assume_yes`. Only the full word `yes` counts, typed or piped."""
+    """Ask for confirmation unless `assume_yes`. A typed `y` counts, but a pipe must send the word `yes`."""
     if assume_yes:
         return True
-    print_stderr(f"{escape(question)} (type 'yes' to accept): ", end="")
-    answer = sys.stdin.readline()
-    if answer.strip().lower() == "yes":
+    is_typed = sys.stdin.isatty()
+    hint = "[y/N]" if is_typed and printer.is_brief else "(type 'yes' to accept):"
+    print_stderr(f"{escape(question)} {hint} ", end="")
+    answer = sys.stdin.readline().strip().lower()
+    if answer == "yes" or (is_typed and answer == "y"):
         return True
     printer.error("Not confirmed, nothing was changed. Answer yes, or pass --yes, to go on.")
     return False

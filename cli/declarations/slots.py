@@ -24,18 +24,16 @@ class Reshard(Command):
     name = "reshard"
     summary = "move slots with their keys to one node"
     examples = (
-        "  shoal reshard 127.0.0.1:7000 --from all --to 127.0.0.1:7002 --slots 1000 --yes\n"
-        "  shoal reshard 127.0.0.1:7000 --to 127.0.0.1:7002 --ranges 0-99,200\n"
-        "  shoal reshard 127.0.0.1:7000 --to 127.0.0.1:7002 --databases 1\n"
+        "  shoal reshard --ranges 0-99,200 --to 7002\n"
+        "  shoal reshard --databases 1 --to 7002\n"
+        "  shoal reshard 10.0.0.1:7000 --slots 1000 --from all --to 10.0.0.3:7000 --yes\n"
         "After an interruption, the same command moves the rest."
     )
 
     def add_options(self, parser: ArgumentParser) -> None:
         add_seed(parser)
-        add_option(
-            parser, "from", metavar="NODES", help="ids or addresses of sources, comma-separated, or all"
-        )
-        add_option(parser, "to", metavar="NODE", help="id or address of the node that gets the slots")
+        add_option(parser, "from", metavar="NODES", help="ports, addresses or ids, comma-separated, or all")
+        add_option(parser, "to", metavar="NODE", help="port, address or id of the node that gets the slots")
         amount = parser.add_mutually_exclusive_group()
         amount.add_argument("--slots", "--cluster-slots", type=slot_amount, help="how many slots to move")
         amount.add_argument("--ranges", type=ranges, default=(), help="which slots to move, such as 0-99,200")
@@ -69,7 +67,8 @@ class Rebalance(Command):
     examples = (
         "  shoal rebalance 127.0.0.1:7000 --simulate\n"
         "  shoal rebalance 127.0.0.1:7000 --use-empty-primaries\n"
-        "  shoal rebalance 127.0.0.1:7000 --weight 127.0.0.1:7001=2 127.0.0.1:7002=0"
+        "  shoal rebalance 127.0.0.1:7000 --weight 127.0.0.1:7001=2 127.0.0.1:7002=0\n"
+        "It moves the slots without asking. To see the plan first, use --simulate."
     )
 
     def add_options(self, parser: ArgumentParser) -> None:

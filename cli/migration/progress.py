@@ -101,6 +101,7 @@ class BarProgress:
             TextColumn("{task.description}"),
             TimeRemainingColumn(table_column=Column(no_wrap=True)),
             TextColumn("left"),
+            transient=True,  # the command's result takes its place
         )
         # Count each slot as a few keys, which is about its cost, so that empty slots advance the bar too.
         self._task = self._bar.add_task(

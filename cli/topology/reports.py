@@ -18,26 +18,52 @@ _REDIS_CLI_NOUNS = {"primary": "master", "replica": "slave"}
 def print_check(
     view: Topology, health: Health, printer: Printer, *, show_nodes: bool = True, owners: bool = False
 ) -> None:
+    """Print the checks that precede or follow a command's work. A terminal gets only those that fail."""
+    if not printer.is_brief:
+        print_full_check(view, health, printer, show_nodes=show_nodes, owners=owners)
+        return
+    _report_unreachable(view, health, printer)
+    _report_open_slots(view, health, printer)
+    if health.disagreeing:
+        _report_agreement(health, printer)
+    if health.uncovered:
+        _report_coverage(health, printer)
+    if owners and health.multiple_owners:
+        _report_owners(health, printer)
+
+
+def print_full_check(
+    view: Topology, health: Health, printer: Printer, *, show_nodes: bool = True, owners: bool = False
+) -> None:
     """Print the checks as redis-cli does; with `owners`, also whether a slot is claimed by several nodes."""
     printer.step(f"Performing Cluster Check (using node {view.seed})")
     if show_nodes:
         for node in view.nodes:
             print_node(view, node, printer)
+    _report_unreachable(view, health, printer)
+    _report_agreement(health, printer)
+    printer.step("Check for open slots...")
+    _report_open_slots(view, health, printer)
+    printer.step("Check slots coverage...")
+    _report_coverage(health, printer)
+    if owners:
+        printer.step("Check for multiple slot owners...")
+        _report_owners(health, printer)
+
+
+def _report_unreachable(view: Topology, health: Health, printer: Printer) -> None:
     for text in health.unreachable:
         address, _, reason = text.partition(" ")
         printer.warning(f"Node did not answer: {with_names(address, view, printer)} {reason}")
+
+
+def _report_agreement(health: Health, printer: Printer) -> None:
     if health.disagreeing:
         printer.error("Nodes don't agree about configuration!")
         for text in health.disagreeing[:_DETAILS_SHOWN]:
             printer.line(f"   {text}")
     else:
         printer.ok("All nodes agree about slots configuration.")
-    printer.step("Check for open slots...")
-    _report_open_slots(view, health, printer)
-    printer.step("Check slots coverage...")
-    _report_coverage(health, printer)
-    if owners:
-        _report_owners(health, printer)
 
 
 def _report_coverage(health: Health, printer: Printer) -> None:
@@ -70,7 +96,6 @@ def _list_slots(slots: list[int], printer: Printer) -> str:
 
 
 def _report_owners(health: Health, printer: Printer) -> None:
-    printer.step("Check for multiple slot owners...")
     if not health.multiple_owners:
         printer.ok("No multiple owners found.")
     for slot, nodes in sorted(health.multiple_owners.items()):
@@ -102,7 +127,7 @@ def print_node(view: Topology, node: LiveNode, printer: Printer, indent: str = "
 
 def with_names(text: str, view: Topology, printer: Printer) -> str:
     """Add the nodes' host names to their addresses, on a terminal. They would shift a script's columns."""
-    return text if printer.as_json or printer.mimics_redis_cli else view.with_names(text)
+    return view.with_names(text) if printer.is_brief else text
 
 
 def print_summary(view: Topology, printer: Printer, *, whole: bool = True) -> None:

@@ -11,6 +11,7 @@ from contextlib import ExitStack
 from pathlib import Path
 
 from tests.cli.runs import Place
+from tests.cli.terminals import on_terminal
 from tests.patience import DEADLINE_SECONDS, attempts
 from tests.ports import free_ports
 
@@ -22,6 +23,9 @@ _PATIENCE_MS = 30_000
 
 _WATCHES = re.compile(r"(^|exec \S+ )shoal (why|events|logs|check .*--strict)|CLUSTER INFO|INFO replication")
 """These only read. A reader repeats them until the cluster has finished a change."""
+
+_DIFFERS_IN_A_PIPE = re.compile(r"shoal (reshard|rebalance|why)\b")
+"""The pages show what these print on a terminal."""
 
 _FURTHER_PORT = re.compile(r"\w-port (\d+)")
 
@@ -71,7 +75,7 @@ def follow(page: str, folder: Path, other_ports: dict[int, int] | None = None) -
 
 def type_in(place: Place, command: str, shown: str) -> None:
     for _ in attempts():
-        status, out, errors = place.call("sh", "-c", command)
+        status, out, errors = _run(place, command)
         out = out.replace(f"directives --cluster-node-timeout {_PATIENCE_MS}\n", "")
         fails_as_shown = status == int("[ERR]" in shown) and ("(error)" in out) == ("(error)" in shown)
         if fails_as_shown and matches(shown, out):
@@ -79,6 +83,13 @@ def type_in(place: Place, command: str, shown: str) -> None:
         if not _WATCHES.search(command):
             break
     raise AssertionError(f"$ {command}\n{out}{errors}Status {status}")
+
+
+def _run(place: Place, command: str) -> tuple[int, str, str]:
+    if not _DIFFERS_IN_A_PIPE.match(command):
+        return place.call("sh", "-c", command)
+    status, lines = on_terminal(("sh", "-c", command), folder=place.folder, environment=place.environment)
+    return status, "".join(f"{line}\n" for line in lines), ""
 
 
 def _adapted(page: str, other_ports: dict[int, int]) -> str:
