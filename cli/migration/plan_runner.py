@@ -16,6 +16,7 @@ from shoal.cli.migration.key_mover import MigrateOptions
 from shoal.cli.migration.progress import progress_for
 from shoal.cli.migration.slot_mover import SlotMover
 from shoal.cli.topology.discovery import Cluster
+from shoal.cli.topology.key_counts import keys_to_move
 from shoal.cli.topology.migrations import running_migrations
 from shoal.cli.topology.readiness import sees_whole_cluster
 from shoal.cli.topology.reports import format_ranges
@@ -58,12 +59,12 @@ async def move_slots(
     lost = runner.taken_by_others(moves)
     if lost:
         _report_taken(cluster.view, lost, printer)
-    slots = count(runner.slots_moved, "slot")
-    keys = count(runner.keys_moved, "key")
-    printer.ok(f"Moved {slots} with {keys} in {seconds:.1f} s.")
+    keys = await runner.count_moved_keys(moves)
+    with_keys = "" if keys is None else f" with {count(keys, 'key')}"
+    printer.ok(f"Moved {count(runner.slots_moved, 'slot')}{with_keys} in {seconds:.1f} s.")
     return {
         "moved_slots": runner.slots_moved,
-        "moved_keys": runner.keys_moved,
+        "moved_keys": runner.keys_moved if keys is None else keys,
         "moved_bytes": runner.bytes_moved,
         "moved_atomically": runner.slots_moved_atomically,
         "seconds": round(seconds, 3),
@@ -83,6 +84,7 @@ class PlanRunner:
         self._taken: set[int] = set()
         self._known_marks = {mark for node in cluster.view.primaries for mark in node.entry.migrating}
         """The MIGRATING marks that we may overwrite: those that the plan has seen, and our own."""
+        self._is_resumed = False
         self.slots_moved = 0
         self.keys_moved = 0
         self.bytes_moved = 0
@@ -93,11 +95,16 @@ class PlanRunner:
         try:
             for attempt in range(_MAX_ATTEMPTS):
                 try:
-                    return await self._move(moves)
+                    await self._move(moves)
+                    return
                 except UnavailableError as error:
                     if attempt == _MAX_ATTEMPTS - 1:
                         raise
                     moves = await self._wait_for_successors(error)
+                    self._is_resumed = True
+                    if not moves:
+                        self._remaining = {}
+                        return
         finally:
             self._print_resume_commands()
 
@@ -173,6 +180,22 @@ class PlanRunner:
                 [("CLUSTER", "SETSLOT", slot, "NODE", owners[slot][0]) for slot in moved]
             )
 
+    async def count_moved_keys(self, moves: Sequence[Move]) -> int | None:
+        """Return how many keys the moves have taken along, or None if that is unknown.
+
+        An attempt that loses a node misses some keys that move. So after one, the new owners count them.
+        """
+        if not self._is_resumed:
+            return self.keys_moved
+        moved = {slot for move in moves for slot in move.slots} - self.taken_by_others(moves)
+        shares = {node.id: sorted(moved.intersection(node.slots)) for node in self._cluster.view.primaries}
+        if sum(map(len, shares.values())) != len(moved):
+            return None  # an owner does not answer
+        try:
+            return sum([sum(await keys_to_move(self._cluster, *share)) for share in shares.items()])
+        except (ReplyError, UnavailableError):
+            return None
+
     def taken_by_others(self, moves: Sequence[Move]) -> set[int]:
         """Return the slots that another tool took and that did not end up on their planned target."""
         owners = {slot: ids[0] for slot, ids in self._cluster.view.owners().items()}
@@ -190,11 +213,24 @@ class PlanRunner:
             if left:
                 ranges = ",".join(f"{a}-{b}" if a != b else str(a) for a, b in slot_ranges(left))
                 seed = str(self._cluster.seed)
-                command = ["shoal", "reshard", seed, "--to", target, "--ranges", ranges, "--yes"]
+                command = [
+                    "shoal",
+                    "reshard",
+                    seed,
+                    "--to",
+                    self._name_of(target),
+                    "--ranges",
+                    ranges,
+                    "--yes",
+                ]
                 if self._options.key_by_key:
                     command.append("--key-by-key")
                 rest = "is left; to move it" if len(left) == 1 else "are left; to move them"
                 print_stderr(f"{count(len(left), 'slot')} {rest}: {shlex.join(command)}")
+
+    def _name_of(self, node_id: str) -> str:
+        addresses = {node.id: str(node.address) for node in self._cluster.view.nodes}
+        return addresses.get(node_id, node_id) if self._printer.is_brief else node_id
 
 
 def moves_left(

@@ -246,6 +246,28 @@ def test_a_reshard_resumes_when_the_target_knows_no_owner_of_an_open_slot(shards
     assert shoal("check", third, "--search-multiple-owners").status == 0
 
 
+@pytest.mark.parametrize("may_count", [True, False])
+def test_a_reshard_that_missed_the_end_of_a_move_reports_all_keys_or_no_number(
+    cluster: list[str], monkeypatch: pytest.MonkeyPatch, may_count: bool
+) -> None:
+    source, target, _ = cluster
+    fill(source, keys_in_slots(range(6), 5))
+    execute = SlotMover.execute
+
+    async def move_unobserved(mover: SlotMover, moves: Sequence[Move]) -> None:
+        monkeypatch.undo()
+        await execute(mover, moves)
+        mover.remaining[moves[0].target].update(moves[0].slots)
+        mover.slots_moved = mover.keys_moved = 0
+        if not may_count:
+            ask(target, "ACL SETUSER", "default", "-cluster|countkeysinslot")
+        raise UnavailableError("the nodes restart")
+
+    monkeypatch.setattr(SlotMover, "execute", move_unobserved)
+    done = shoal(*reshard(source, target))
+    assert done.lines[-1].startswith(f"[OK] Moved 6 slots {'with 30 keys ' if may_count else ''}in "), done
+
+
 def test_a_reshard_that_resumes_closes_the_slots_that_only_the_target_was_given(
     cluster: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
