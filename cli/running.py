@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import argparse
-import sys
 from collections.abc import Sequence
 from contextlib import suppress
 
@@ -12,7 +11,7 @@ from shoal.cli.console.command_parser import SubcommandParser
 from shoal.cli.console.output import Printer
 from shoal.cli.console.terminal import discard_output, prepare_streams
 from shoal.cli.declarations.command import Declaration
-from shoal.cli.errors import CliError, OutputError
+from shoal.cli.errors import CliError, ConnectionLostError, OutputError
 from shoal.cli.shell.options import cluster_command, split_arguments
 
 
@@ -27,7 +26,12 @@ def run(arguments: Sequence[str]) -> int:
     try:
         return declaration.run(options, printer)
     except (CliError, OSError, BaseExceptionGroup) as problem:
-        return _report(printer, _find_cause(problem))
+        cause = _find_cause(problem)
+        if isinstance(cause, ConnectionLostError) and getattr(options, "seeds", None):
+            from shoal.cli.seeds import advice_for_lost
+
+            cause.details = [*cause.details, *advice_for_lost(options.seeds)]
+        return _report(printer, cause)
 
 
 def parse_arguments(parser: SubcommandParser, arguments: Sequence[str]) -> argparse.Namespace:
@@ -65,16 +69,5 @@ def _report(printer: Printer, cause: BaseException) -> int:
         raise cause
     with suppress(OutputError):
         if not (isinstance(cause, OutputError) and cause.is_broken_pipe):
-            _report_failure(printer, cause)
+            printer.failure(cause)
     return 1
-
-
-def _report_failure(printer: Printer, failure: CliError) -> None:
-    """Print the failure on standard error, and as a document in JSON mode."""
-    stderr = Printer(out=sys.stderr)
-    stderr.error(str(failure))
-    for line in failure.details:
-        stderr.line(f"   {line}")
-    if printer.as_json:
-        printer.error(str(failure))
-        printer.document({})

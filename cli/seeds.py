@@ -9,11 +9,13 @@ from shoal.cli.console.output import text_of
 from shoal.cli.errors import CliError, ConnectionLostError
 from shoal.cli.local.inventory import LocalServer
 from shoal.cli.local.membership import seed_addresses
+from shoal.cli.local.other_servers import target_advice
 from shoal.cli.local.ports import is_open
 from shoal.cli.local.selection import select, select_to_connect
 from shoal.cli.local.target import target_folder, target_seeds
 from shoal.cli.network.addresses import DEFAULT_PORT, LOCAL_HOST, Address, obvious_address
 from shoal.cli.network.client import Client, Credentials, connected
+from shoal.cli.supervisor.port_probe import is_bound
 from shoal.cli.topology.client_ports import client_port_address
 from shoal.cli.topology.views import is_outside_any_cluster, parse_cluster_nodes
 
@@ -76,6 +78,12 @@ def default_seeds() -> Sequence[Address]:
     return () if select_to_connect() else (Address(LOCAL_HOST, DEFAULT_PORT),)
 
 
+def advice_for_lost(seeds: Sequence[Address]) -> list[str]:
+    """Return advice for a command that has failed to connect to `seeds`, if that is just port 6379."""
+    is_default = list(seeds) == [Address(LOCAL_HOST, DEFAULT_PORT)]
+    return target_advice() if is_default and not is_bound(DEFAULT_PORT) else []
+
+
 def local_owner(plain: Address) -> LocalServer | None:
     """The running local cluster that has this plain port, even if the port is down."""
     server = select(port=plain.port).server
@@ -98,4 +106,7 @@ def _find_local() -> Sequence[Address]:
     """The nodes of the one cluster that `shoal up` has running."""
     if server := select_to_connect():
         return seed_addresses(server.cluster)
-    raise CliError("nothing runs in the default folder of shoal up; add the address of any node, HOST:PORT")
+    raise CliError(
+        "nothing runs in the default folder of shoal up; add the address of any node, HOST:PORT",
+        target_advice(),
+    )

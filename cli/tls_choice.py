@@ -40,7 +40,7 @@ def _given(options: Namespace) -> TlsOptions:
 
 def _local_directory(options: Namespace) -> Path | None:
     """The directory of the local cluster that the command is for, if it is for one."""
-    if "dir" in options:
+    if getattr(options, "dir", None):
         return Path(options.dir)
     if getattr(options, "local_dir", None):
         return Path(options.local_dir)

@@ -9,6 +9,7 @@ from shoal.cli.errors import CliError
 from shoal.cli.local.descriptions import configured_values
 from shoal.cli.local.membership import claimants_of
 from shoal.cli.local.nodes import kill_processes, stop_processes
+from shoal.cli.local.other_servers import container_advice
 from shoal.cli.local.ports import node_at, require_free_ports
 from shoal.cli.local.single_nodes import require_restartable, start_node
 from shoal.cli.local.state import LocalCluster, locked, require_state
@@ -51,7 +52,7 @@ async def run_on_node(
             require_free_ports(cluster, [port], ())  # otherwise the user means another server
             done = f"Node {address} was not running."
         elif not process.is_alive():
-            raise _not_running(address)
+            raise _not_running(address, action)
         elif action == "stop":
             await _stop(directory, process, printer)
         elif action == "kill":
@@ -102,8 +103,11 @@ async def _set_paused(process: ProcessIdentity, address: Address, *, is_paused: 
     signals.set_paused(process, is_paused)
     await until(lambda: process.is_paused() == is_paused or not process.is_alive())
     if not process.is_alive():
-        raise _not_running(address)
+        raise _not_running(address, "pause" if is_paused else "resume")
 
 
-def _not_running(address: Address) -> CliError:
-    return CliError(f"node {address} is not running; start it with shoal restart {address.port}")
+def _not_running(address: Address, action: str) -> CliError:
+    return CliError(
+        f"node {address} is not running; start it with shoal restart {address.port}",
+        container_advice(action, address.port),
+    )

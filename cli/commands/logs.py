@@ -8,8 +8,10 @@ from pathlib import Path
 import trio
 
 from shoal.cli.console.output import Printer
+from shoal.cli.console.terminal import print_stderr
 from shoal.cli.errors import CliError
 from shoal.cli.local.log_files import LogLine, files_of, merged
+from shoal.cli.local.other_servers import container_advice
 from shoal.cli.local.ports import node_at, url_port
 from shoal.cli.local.state import load_state, require_state
 
@@ -31,6 +33,8 @@ async def run_logs(directory: Path, printer: Printer, *, port: int | None, count
     def read(last: int | None) -> list[LogLine]:
         return merged((file for own in files.values() for file in own), last)
 
+    if not cluster.alive and (advice := container_advice("logs", cluster.ports[0])):
+        print_stderr(f"These are the logs of a stopped {cluster.kind}. {advice[0]}")
     entries = read(count)
     _print(entries, printer, with_ports=with_ports)
     printer.document({"lines": [{"port": entry.port, "text": entry.text} for entry in entries]})

@@ -1,30 +1,37 @@
-"""`shoal status`: show the nodes of a local cluster, or a standalone server."""
+"""`shoal status`: show the nodes of any cluster, or a local standalone server."""
 
 from __future__ import annotations
 
 import shlex
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TypeVar
 
 from shoal.cli.console.output import Json, Printer
+from shoal.cli.console.terminal import print_stderr
 from shoal.cli.errors import CliError, ConnectionLostError
+from shoal.cli.local.banner import read_banner
+from shoal.cli.local.client_settings import print_settings
 from shoal.cli.local.current_run import run_folder
 from shoal.cli.local.descriptions import describe_extra_ports, describe_standalone, read_info, role_of, url_of
-from shoal.cli.local.membership import read_membership
+from shoal.cli.local.membership import read_membership, seed_addresses
+from shoal.cli.local.other_servers import target_advice
 from shoal.cli.local.state import NO_PROCESS, LocalCluster, require_state
 from shoal.cli.network.addresses import Address
-from shoal.cli.network.client import Client, Credentials, connected
+from shoal.cli.network.client import Client, Credentials, connected, open_links
 from shoal.cli.tasks import for_each
-from shoal.cli.topology.discovery import read_node
+from shoal.cli.topology.discovery import open_cluster, read_node
 from shoal.cli.topology.info_fields import keys_by_database
+from shoal.cli.topology.liveness import is_down
 from shoal.cli.topology.readiness import is_serving, read_state
-from shoal.cli.topology.reports import describe_local, slots_or_primary
+from shoal.cli.topology.reports import describe_local, slots_or_primary, with_names
 from shoal.cli.topology.views import LiveNode
 from shoal.support.processes import ProcessIdentity
 
 Answer = TypeVar("Answer")
+
+_HEADER = ("node", "role", "slots", "state", "link", "offset")
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,6 +59,10 @@ class NodeStatus:
             "master_repl_offset" if self.node.entry.is_primary else "slave_repl_offset", "?"
         )
 
+    def describe(self, address: Address) -> dict[str, Json]:
+        facts = {"address": str(address), "state": self.serving, "link": self.link, "offset": self.offset}
+        return {**describe_local(self.node, None), **facts}
+
 
 @dataclass(frozen=True, slots=True)
 class NoStatus:
@@ -60,7 +71,11 @@ class NoStatus:
     state: str
     reason: str
 
-    def describe(self, address: Address) -> Json:
+    @classmethod
+    def after(cls, failure: CliError) -> NoStatus:
+        return cls("down" if isinstance(failure, ConnectionLostError) else "unknown", str(failure))
+
+    def describe(self, address: Address) -> dict[str, Json]:
         state = "unknown" if self.state == "unknown" else "down"
         return {"address": str(address), "state": state, "reason": self.reason}
 
@@ -76,10 +91,8 @@ async def _ask(
     try:
         async with connected(address, credentials) as link:
             return await read(link)
-    except ConnectionLostError as failure:
-        return NoStatus("down", str(failure))
     except CliError as failure:
-        return NoStatus("unknown", str(failure))
+        return NoStatus.after(failure)
 
 
 async def _query(
@@ -97,14 +110,21 @@ async def _query(
 
 
 async def run_status(directory: Path, credentials: Credentials, printer: Printer) -> int:
-    """Print one row per member. Returns 1 unless all are serving."""
+    """Print one row per member of a local server. Returns 1 unless all are serving."""
     cluster = require_state(directory)
     show = _show_standalone if cluster.standalone else _show_cluster
     described = await show(directory, cluster, credentials, printer)
-    if url := url_of(directory, cluster):
-        printer.line(f"URL: {url}")
-    for reason in printer.errors:
+    if shown := url_of(directory, cluster, for_terminal=printer.is_terminal):
+        printer.line(f"URL: {shown}")
+    reasons = printer.errors
+    if printer.is_terminal and not (cluster.alive or cluster.standalone or run_folder()):
+        reasons = ["The cluster is stopped. Start it with:", f"shoal up --dir {shlex.quote(str(directory))}"]
+    for reason in reasons:
         printer.line(reason)
+    if printer.errors and not cluster.alive:
+        for line in target_advice(cluster.ports[0]):
+            print_stderr(line)
+    url = url_of(directory, cluster)
     printer.document(
         {
             "directory": str(directory),
@@ -114,6 +134,49 @@ async def run_status(directory: Path, credentials: Credentials, printer: Printer
         }
     )
     return 1 if printer.errors else 0
+
+
+async def run_remote_status(seed: Address, credentials: Credentials, printer: Printer) -> int:
+    """Print one row per member of a cluster that `shoal up` has not started. Returns 1 unless all serve."""
+    async with open_cluster(seed, credentials) as cluster:
+        view = cluster.view
+
+        async def read(node: LiveNode) -> NodeStatus | NoStatus:
+            try:
+                return NodeStatus(node, await read_state(cluster.connection(node.id)))
+            except CliError as failure:
+                return NoStatus.after(failure)
+
+        statuses = await for_each(view.nodes, read)
+    answers = [(node.address, status) for node, status in zip(view.nodes, statuses, strict=True)]
+    for absent in view.unreachable:
+        state = "down" if is_down(view, absent.entry.id) else "unknown"
+        answers.append((absent.address, NoStatus(state, absent.symptom)))
+    answers.sort(key=lambda answer: (answer[0].host, answer[0].port))
+    rows = _rows(answers, printer)
+    printer.table(_HEADER, [[with_names(name, view, printer), *cells] for name, *cells in rows])
+    displaced = [each for each in view.absent if each not in view.unreachable]
+    printer.errors += [f"node {each} is down: {each.reason}" for each in displaced]
+    for reason in printer.errors:
+        printer.line(reason)
+    if printer.errors:
+        printer.line(f"For the cause, run shoal why cluster {seed}")
+    described = [answer.describe(address) for address, answer in answers]
+    printer.document({"standalone": False, "nodes": described})
+    return 1 if printer.errors else 0
+
+
+async def run_client_settings(directory: Path, credentials: Credentials, printer: Printer) -> int:
+    """For `--clients`: print the settings of client libraries and frameworks for a running local server."""
+    cluster = require_state(directory)
+    if not cluster.alive:
+        raise CliError(f"the {cluster.kind} is stopped; start it with shoal up")
+    async with open_links(seed_addresses(cluster), credentials) as links:
+        banner = await read_banner(cluster, links, credentials)
+    settings = banner.settings(cluster, directory)
+    print_settings(settings, printer)
+    printer.document({"settings": {label: [*lines] for label, lines in settings.items()}})
+    return 0
 
 
 async def _show_standalone(
@@ -155,26 +218,43 @@ async def _show_cluster(
         list(ids),
         lambda address: _query(address, ids[address], processes.get(address, NO_PROCESS), credentials),
     )
-    nodes = [answer.node for answer in answers if isinstance(answer, NodeStatus)]
     pids = {address: process.pid for address, process in processes.items() if process.is_alive()}
-    rows: list[list[str]] = []
+    if printer.is_terminal and not printer.as_json:
+        for index, address in enumerate(ids):
+            if address in processes and address not in pids and _is_refused(answers[index]):
+                advice = f"start it with shoal restart {address.port}"
+                answers[index] = NoStatus("down", f"{address} is not running; {advice}")
+    pairs = list(zip(ids, answers, strict=True))
+    rows = _rows(pairs, printer)
     described: list[Json] = []
-    for address, answer in zip(ids, answers, strict=True):
+    for row, (address, answer) in zip(rows, pairs, strict=True):
         pid = pids.get(address)
+        row.append(str(pid or "-"))
+        own: dict[str, Json] = {}
+        if isinstance(answer, NodeStatus):
+            own = {"pid": pid, **(describe_extra_ports(cluster, address.port) if pid else {})}
+        described.append(answer.describe(address) | own)
+    printer.table([*_HEADER, "pid"], rows)
+    return described
+
+
+def _is_refused(answer: NodeStatus | NoStatus) -> bool:
+    return isinstance(answer, NoStatus) and "Connection refused" in answer.reason
+
+
+def _rows(answers: Sequence[tuple[Address, NodeStatus | NoStatus]], printer: Printer) -> list[list[str]]:
+    """Return the cells below `_HEADER`, and add the reason why each node does not serve to the errors."""
+    nodes = [answer.node for _, answer in answers if isinstance(answer, NodeStatus)]
+    rows = []
+    for address, answer in answers:
         if isinstance(answer, NoStatus):
-            rows.append([str(address), "-", "", answer.state, "-", "-", str(pid or "-")])
-            described.append(answer.describe(address))
+            rows.append([str(address), "-", "", answer.state, "-", "-"])
             printer.errors.append(answer.reason)
             continue
         if answer.serving != "ok":
             cluster_state = answer.state.get("cluster_state", "?")
             printer.errors.append(f"{address} is not serving: cluster_state {cluster_state}, {answer.link}")
-        role = answer.node.role
-        owned = slots_or_primary(answer.node, nodes)
+        owned = slots_or_primary(answer.node, nodes, printer)
         link = "1 replica" if answer.link == "1 replicas" else answer.link  # scripts compare the JSON's value
-        rows.append([str(address), role, owned, answer.serving, link, answer.offset, str(pid or "-")])
-        facts = {"state": answer.serving, "link": answer.link, "offset": answer.offset}
-        metrics = describe_extra_ports(cluster, address.port) if pid else {}
-        described.append({**describe_local(answer.node, pid), **facts, **metrics})
-    printer.table(["node", "role", "slots", "state", "link", "offset", "pid"], rows)
-    return described
+        rows.append([str(address), answer.node.role, owned, answer.serving, link, answer.offset])
+    return rows

@@ -17,7 +17,7 @@ import trio
 
 from shoal.cli.console.output import Printer
 from shoal.cli.errors import CliError, ConnectionLostError
-from shoal.cli.local.banner import Banner, read_banner
+from shoal.cli.local.banner import Banner, Start, read_banner
 from shoal.cli.local.certificates import FOLDER, LOCAL_NAMES
 from shoal.cli.local.choice import UpRequest, choose_cluster, choose_command, require_in_effect
 from shoal.cli.local.default_ports import avoid_taken_defaults, require_port_if_moved
@@ -171,7 +171,7 @@ async def _ensure_all_running(
             cluster = require_state(directory)
     async with when_ready(cluster, members, credentials, printer) as links:
         banner = await read_banner(cluster, links, credentials)
-    banner.print(cluster, directory, trio.current_time() - began, printer, is_detached=True)
+    banner.print(cluster, directory, trio.current_time() - began, printer, start="running", is_detached=True)
     return int(bool(printer.errors))
 
 
@@ -188,6 +188,7 @@ async def _start(
     """Start all members. `starting` holds the lock, and is closed when they are ready."""
     members = read_membership(directory, cluster)
     began = trio.current_time()
+    start: Start = "resumed" if cluster.formed else "new"
     cluster = replace(cluster, program=tuple(command.program), processes=())
     cluster = replace(cluster, run_id=os.urandom(8).hex(), started_ns=time.time_ns())
     # cluster.json says how the data files were written. So it gets new directives only once they are in
@@ -217,7 +218,8 @@ async def _start(
             _warn_of_shared_directives(command, banner, printer)
             # Set this before printing, so that a closed pipe does not stop the cluster.
             leave_running = detach
-            banner.print(cluster, directory, trio.current_time() - began, printer, is_detached=detach)
+            seconds = trio.current_time() - began
+            banner.print(cluster, directory, seconds, printer, start=start, is_detached=detach)
             return int(bool(printer.errors)) if detach else await _supervise(nodes, signals, printer)
         finally:
             if not leave_running:

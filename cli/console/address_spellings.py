@@ -81,6 +81,8 @@ def _as_options(command: ArgumentParser, args: list[str]) -> list[str]:
     if found and ADDRESS.fullmatch(word := args[found[0]]):
         if "port" in parts or (":" in word and "host" in parts):
             command.error(_GIVEN_TWICE)
+        if "," in word and "--nodes" in command._option_string_actions:
+            return [f"--nodes={args.pop(found[0])}", *args]
         try:
             address = parse_address(args.pop(found[0]))
         except ValueError as problem:

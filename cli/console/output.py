@@ -14,7 +14,7 @@ from collections.abc import Mapping, Sequence
 from typing import TextIO
 
 from shoal.cli.console.terminal import print_stderr
-from shoal.cli.errors import OutputError
+from shoal.cli.errors import CliError, OutputError
 
 Json = str | int | float | bool | Sequence["Json"] | Mapping[str, "Json"] | None
 
@@ -93,6 +93,16 @@ class Printer:
     def error(self, text: str) -> None:
         self.errors.append(text)
         self.line(f"[ERR] {text}", _RED)
+
+    def failure(self, failure: CliError) -> None:
+        """Print why a command has failed on standard error, and as a document in JSON mode."""
+        stderr = Printer(out=sys.stderr)
+        stderr.error(str(failure))
+        for line in failure.details:
+            stderr.line(f"   {line}")
+        if self.as_json:
+            self.error(str(failure))
+            self.document({})
 
     def clear_problems(self) -> None:
         """Discard the warnings and errors so far, after they have been fixed."""

@@ -3,12 +3,23 @@
 from __future__ import annotations
 
 import os
-from argparse import ArgumentParser, Namespace
+from argparse import SUPPRESS, ArgumentParser, Namespace
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import AbstractContextManager, contextmanager
 from dataclasses import fields
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from shoal.cli.console.argument_values import NodeAction, natural, path_name, port, port_or_zero, positive
+from shoal.cli.console.argument_values import (
+    NodeAction,
+    SeedAction,
+    natural,
+    path_name,
+    port,
+    port_or_zero,
+    positive,
+)
 from shoal.cli.console.output import Printer, escape
 from shoal.cli.console.terminal import print_stderr
 from shoal.cli.declarations.command import Command, Work, bind_options
@@ -19,8 +30,8 @@ from shoal.cli.declarations.shared_options import (
     migrate_options,
 )
 from shoal.cli.errors import CliError
-from shoal.cli.local.current_run import refuse_inside_run
-from shoal.cli.network.addresses import LOCAL_HOST
+from shoal.cli.local.current_run import refuse_inside_run, run_folder
+from shoal.cli.network.addresses import LOCAL_HOST, Address
 
 if TYPE_CHECKING:
     from shoal.cli.local.inventory import LocalServer
@@ -147,10 +158,10 @@ class Up(Command):
 
 def _start_at_target(options: Namespace) -> None:
     """Take the default of --port or --dir from SHOAL_TARGET."""
-    from shoal.cli.local.target import NEEDS_LOCAL_TARGET, target_folder, target_port, target_seeds
+    from shoal.cli.local.target import NEEDS_LOCAL_TARGET, TARGET, target_folder, target_port, target_seeds
 
     if options.port is None and target_seeds():
-        raise CliError(NEEDS_LOCAL_TARGET)
+        raise CliError(NEEDS_LOCAL_TARGET, [f"To start the default server, first run: unset {TARGET}"])
     if target_port() is None:
         options.dir = target_folder()
     elif options.port is None:
@@ -200,9 +211,11 @@ class Down(Command):
                 f"--delete erases all databases, not only database {options.database}; nothing was deleted",
                 ["To empty one, use FLUSHDB. To erase the server, give its --dir from shoal ls."],
             )
-        options.meant = (
-            select_to_delete(_given_directory(options), options.port) if options.delete else _choose(options)
-        )
+        with _suggesting_compose(self.name, options.port):
+            if options.delete:
+                options.meant = select_to_delete(_given_directory(options), options.port)
+            else:
+                options.meant = _choose(options)
         options.dir = _require_host(options, options.meant).directory
 
     def bind(self, options: Namespace, credentials: Credentials, printer: Printer) -> Work:
@@ -227,20 +240,61 @@ class Ls(Command):
 
 class Status(Command):
     name = "status"
-    summary = "show each node of a local cluster; exit status 1 unless all serve"
-    examples = "  shoal status\n  shoal status --port 7100 --json"
+    summary = "show each node of a cluster; exit status 1 unless all serve"
+    examples = (
+        "  shoal status                           the local server, or that of SHOAL_TARGET\n"
+        "  shoal status 10.0.0.1:7000 --json      any cluster, also of Redis or Valkey\n"
+        "  shoal status --clients                 settings for redis-py, Celery and Django"
+    )
 
     def add_options(self, parser: ArgumentParser) -> None:
-        _add_port(parser)
+        parser.add_argument(
+            "--clients", action="store_true", help="print the settings of clients for a local server"
+        )
+        parser.add_argument("--port", type=port, help="port of a node (default: what shoal ls marks)")
+        parser.add_argument("--host", help="its host")
+        # A list of addresses is rewritten to this option. Without it, there is no `options.seeds`.
+        parser.add_argument("--nodes", dest="seeds", action=SeedAction, default=SUPPRESS, help=SUPPRESS)
         _add_directory(parser)
 
     def prepare(self, options: Namespace) -> None:
-        options.dir = _choose_directory(options)
+        from shoal.cli.local.other_servers import target_advice
+
+        if "seeds" not in options and (seeds := _remote_seeds(options)) is not None:
+            options.seeds = seeds
+        if "seeds" not in options:
+            with _adding_advice(partial(target_advice, options.port)):
+                options.dir = _choose_directory(options)
+        elif options.clients or options.dir:
+            raise CliError("--clients and --dir are for a server of shoal up; give its port, or see shoal ls")
 
     def bind(self, options: Namespace, credentials: Credentials, printer: Printer) -> Work:
-        from shoal.cli.commands.status import run_status
+        from shoal.cli.commands.status import run_client_settings, run_remote_status, run_status
 
-        return bind_options(run_status, options, options.dir, credentials, printer)
+        if "seeds" in options:
+            return bind_options(run_remote_status, options, options.seed, credentials, printer)
+        run = run_client_settings if options.clients else run_status
+        return bind_options(run, options, options.dir, credentials, printer)
+
+
+def _remote_seeds(options: Namespace) -> tuple[Address, ...] | None:
+    """Return the seeds of `shoal status`, or None if it means a local server. SHOAL_TARGET's are left out.
+
+    The address of a local server names that one, even while it is stopped and another has its port.
+    """
+    from shoal.cli.local.other_servers import has_other_server
+    from shoal.cli.local.selection import select
+    from shoal.cli.local.target import target_seeds
+
+    if options.dir or run_folder():
+        return None
+    if options.port is None:
+        return () if options.host is None and target_seeds() else None
+    hosts = {server.cluster.host for server in select(port=options.port).candidates}
+    is_this_machine = options.host in (None, LOCAL_HOST, "localhost")
+    if options.host in hosts or (is_this_machine and (hosts or not has_other_server(options.port))):
+        return None
+    return (Address(options.host or LOCAL_HOST, options.port),)
 
 
 class Scale(Command):
@@ -295,7 +349,8 @@ class Logs(Command):
     def prepare(self, options: Namespace) -> None:
         if options.follow and options.json:
             raise CliError("--json prints one document; leave out --follow")
-        options.dir = _choose_directory(options)
+        with _suggesting_compose(self.name, options.port):
+            options.dir = _choose_directory(options)
 
     def bind(self, options: Namespace, credentials: Credentials, printer: Printer) -> Work:
         from shoal.cli.commands.logs import run_logs
@@ -326,7 +381,8 @@ class OnNode(Command):
     def prepare(self, options: Namespace) -> None:
         from shoal.cli.local.selection import folder_of_node
 
-        options.dir = folder_of_node(options.node.port, _given_directory(options))
+        with _suggesting_compose(self.name, options.node.port):
+            options.dir = folder_of_node(options.node.port, _given_directory(options))
 
     def bind(self, options: Namespace, credentials: Credentials, printer: Printer) -> Work:
         from shoal.cli.commands.local_node import run_on_node
@@ -385,3 +441,20 @@ def _choose_directory(options: Namespace) -> Path:
     from shoal.cli.local.selection import folder_of
 
     return folder_of(_choose(options))
+
+
+@contextmanager
+def _adding_advice(advise: Callable[[], Sequence[str]]) -> Iterator[None]:
+    """Put further lines below the text of an error in the block."""
+    try:
+        yield
+    except CliError as failure:
+        failure.details = [*advise(), *failure.details]
+        raise
+
+
+def _suggesting_compose(command: str, port: int | None) -> AbstractContextManager[None]:
+    """Add Compose's command to the error of a block that selects a local server."""
+    from shoal.cli.local.other_servers import container_advice
+
+    return _adding_advice(partial(container_advice, command, port))

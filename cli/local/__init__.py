@@ -3,7 +3,8 @@
 - state.py: cluster.json, through which later commands find the cluster. Start here.
 - inventory.py, selection.py: all local servers, and the rule for which one a command means.
 - target.py, current_run.py: how SHOAL_TARGET and `shoal run` take part in that rule.
-- choice.py, startup.py, banner.py: the steps of `shoal up`. It decides what to start, waits, and reports.
+- other_servers.py: advice for a user who means a server that the tool has not started.
+- choice.py, startup.py, banner.py, summary.py: `shoal up` decides what to start, waits, and reports.
 - nodes.py: starting, watching and stopping the server processes.
 - unsaved.py: the nodes that must keep running, because they have the only copy of their data.
 - single_nodes.py: restarting, adding or discarding one node.

@@ -1,11 +1,16 @@
-"""What `shoal up` prints when the nodes are ready: a table of them, and commands that are ready to paste."""
+"""What `shoal up` prints when the nodes are ready: a table of them, and how to connect.
+
+A terminal gets the short form of summary.py. A pipe gets all settings, as does `shoal status --clients`.
+"""
 
 from __future__ import annotations
 
+import os
 import shlex
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Literal
 
 from shoal.cli.console.output import Json, Printer
 from shoal.cli.console.wording import count
@@ -23,6 +28,7 @@ from shoal.cli.local.directives import without_secrets
 from shoal.cli.local.ports import SENTINEL_PORT, extra_port, metrics_port, plain_port, url_port
 from shoal.cli.local.selection import select
 from shoal.cli.local.state import FIRST_PORT, LocalCluster
+from shoal.cli.local.summary import client_lines, next_steps
 from shoal.cli.local.voting import majority_warnings
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Credentials, Links
@@ -30,8 +36,12 @@ from shoal.cli.tasks import for_each
 from shoal.cli.topology.databases import FIRST_DATABASE
 from shoal.cli.topology.discovery import read_node
 from shoal.cli.topology.durability import durable_replicas
+from shoal.cli.topology.info_fields import keys_by_database
 from shoal.cli.topology.reports import describe_local, slots_or_primary
 from shoal.cli.topology.views import LiveNode, Topology
+
+Start = Literal["new", "resumed", "running"]
+"""Whether `shoal up` has created the server, started it from its files, or found it running."""
 
 _REDIS_PY_TLS = ", ssl=True, ssl_ca_certs={cacert!r}, ssl_certfile={cert!r}, ssl_keyfile={key!r}"
 _CLUSTER_CLIENTS = (
@@ -67,51 +77,35 @@ class Banner:
         return self.view.single_shard
 
     def print(
-        self, cluster: LocalCluster, directory: Path, seconds: float, printer: Printer, *, is_detached: bool
+        self,
+        cluster: LocalCluster,
+        directory: Path,
+        seconds: float,
+        printer: Printer,
+        *,
+        start: Start,
+        is_detached: bool,
     ) -> None:
-        """Print the node table and the client settings, or the same facts as JSON."""
-        nodes = self.view.nodes
-        seeds = [node.address for node in nodes] or cluster.addresses
-        files = client_files(directory) if cluster.tls else {}
-        is_implied, is_alone = _find_by_default(directory)
-        where = "" if is_implied else f" --dir {shlex.quote(str(directory))}"
+        """Print the result, the node table and how to connect, or the same facts as JSON."""
         if not printer.errors:
-            what = cluster.kind if cluster.standalone else f"cluster of {count(len(nodes), 'node')}"
-            printer.ok(f"A {what} is ready after {seconds:.1f} s.")
+            printer.ok(self._result(cluster, seconds, start if printer.is_terminal else "new"))
         described = self._print_nodes(cluster, printer)
         for text in majority_warnings(self.view):
             printer.warning(text)
-        implementation = self.info.get("shoal_implementation")
-        if implementation == "python":
-            printer.line(
-                "Shoal runs without its compiled modules, which is several times slower. "
-                "SHOAL_PURE asks for that, or else the log says why."
-            )
-        printer.line()
-        lines = {} if cluster.standalone else {"seeds": [",".join(map(str, seeds))]}
-        ports = [extra_port(SENTINEL_PORT, cluster, cluster.directives, seed.port) for seed in seeds]
-        sentinels = [str(Address(cluster.host, port)) for port in ports if port]
-        if sentinels:
-            lines["sentinels"] = [",".join(sentinels)]
-        lines["data"] = [str(directory)]
-        plain = Address(cluster.host, port) if (port := url_port(cluster, cluster.directives)) else None
-        if plain:
-            lines |= self._plain_lines(plain, files)
-            lines |= self._queue_lines(cluster, directory, is_alone=is_alone)
+        if printer.is_terminal:
+            self._print_summary(cluster, directory, printer, start=start, is_detached=is_detached)
         else:
-            lines |= self._client_lines(seeds, files, is_alone=is_alone)
-        lines |= {
-            "logs": [f"shoal logs{where}"],
-            "stop": [f"{'Ctrl-C, or ' * (not is_detached)}shoal down{where}"],
-        }
-        print_settings(lines, printer)
+            self._print_for_scripts(cluster, directory, printer, is_detached=is_detached)
+        files = client_files(directory) if cluster.tls else {}
+        plain = _plain_address(cluster)
+        sentinels = self._sentinels(cluster)
         printer.document(
             {
                 "seconds": round(seconds, 3),
                 "directory": str(directory),
                 "standalone": cluster.standalone,
-                "implementation": implementation,
-                "seeds": list(map(str, seeds)),
+                "implementation": self._implementation,
+                "seeds": list(map(str, self._seeds)),
                 "directives": list(without_secrets(cluster.directives)),
                 **({"sentinel_name": self.shard.sentinel_name} if self.shard else {}),
                 **({"sentinels": [*sentinels]} if sentinels else {}),
@@ -120,6 +114,84 @@ class Banner:
                 "nodes": described,
             }
         )
+
+    def settings(self, cluster: LocalCluster, directory: Path) -> dict[str, list[str]]:
+        """Return all addresses, and the settings of each client library and framework."""
+        files = client_files(directory) if cluster.tls else {}
+        _, is_alone = _find_by_default(directory)
+        lines = {} if cluster.standalone else {"seeds": [",".join(map(str, self._seeds))]}
+        if sentinels := self._sentinels(cluster):
+            lines["sentinels"] = [",".join(sentinels)]
+        lines["data"] = [str(directory)]
+        if plain := _plain_address(cluster):
+            lines |= self._plain_lines(plain, files)
+            lines |= self._queue_lines(cluster, directory, is_alone=is_alone)
+        else:
+            lines |= self._client_lines(self._seeds, files, is_alone=is_alone)
+        return lines
+
+    def _result(self, cluster: LocalCluster, seconds: float, start: Start) -> str:
+        what = cluster.kind if cluster.standalone else f"cluster of {count(len(self.view.nodes), 'node')}"
+        if start == "new":
+            return f"A {what} is ready after {seconds:.1f} s."
+        if cluster.standalone:
+            keys = sum(keys_by_database(self.info).values())
+        else:
+            keys = sum(node.keys for node in self.view.primaries)
+        if start == "resumed":
+            return f"Resumed a {what} with {count(keys, 'key')} in {seconds:.1f} s."
+        return f"A {what} with {count(keys, 'key')} is ready."
+
+    def _print_summary(
+        self, cluster: LocalCluster, directory: Path, printer: Printer, *, start: Start, is_detached: bool
+    ) -> None:
+        """Print what a user at a terminal needs next."""
+        is_pure_on_request = os.environ.get("SHOAL_PURE", "") not in ("", "0")
+        if self._implementation == "python" and start == "new" and not is_pure_on_request:
+            printer.line("Shoal runs in pure Python, which is several times slower. shoal logs says why.")
+        printer.line()
+        _, is_alone = _find_by_default(directory)
+        lines = client_lines(cluster, directory, self.view, has_password=self.has_password)
+        lines |= next_steps(
+            cluster,
+            directory,
+            self.view.seed,
+            has_password=self.has_password,
+            is_alone=is_alone,
+            is_detached=is_detached,
+        )
+        for label, text in lines.items():
+            printer.line(f"{label:<17}{text}")
+
+    def _print_for_scripts(
+        self, cluster: LocalCluster, directory: Path, printer: Printer, *, is_detached: bool
+    ) -> None:
+        """Print all settings. Scripts parse these lines, so they must not change."""
+        if self._implementation == "python":
+            printer.line(
+                "Shoal runs without its compiled modules, which is several times slower. "
+                "SHOAL_PURE asks for that, or else the log says why."
+            )
+        printer.line()
+        is_implied, _ = _find_by_default(directory)
+        where = "" if is_implied else f" --dir {shlex.quote(str(directory))}"
+        commands = {
+            "logs": [f"shoal logs{where}"],
+            "stop": [f"{'Ctrl-C, or ' * (not is_detached)}shoal down{where}"],
+        }
+        print_settings(self.settings(cluster, directory) | commands, printer)
+
+    @property
+    def _implementation(self) -> str | None:
+        return self.info.get("shoal_implementation")
+
+    @property
+    def _seeds(self) -> list[Address]:
+        return [node.address for node in self.view.nodes] or [self.view.seed]
+
+    def _sentinels(self, cluster: LocalCluster) -> list[str]:
+        ports = [extra_port(SENTINEL_PORT, cluster, cluster.directives, seed.port) for seed in self._seeds]
+        return [str(Address(cluster.host, port)) for port in ports if port]
 
     def _print_nodes(self, cluster: LocalCluster, printer: Printer) -> list[Json]:
         if not cluster.standalone:
@@ -220,7 +292,7 @@ async def read_banner(cluster: LocalCluster, links: Links, credentials: Credenti
 
 def print_nodes(cluster: LocalCluster, nodes: Sequence[LiveNode], printer: Printer) -> list[Json]:
     """Print the table of a cluster, and return the same facts for `--json`."""
-    rows = {node.address: [node.role, slots_or_primary(node, nodes)] for node in nodes}
+    rows = {node.address: [node.role, slots_or_primary(node, nodes, printer)] for node in nodes}
     _print_table(cluster, ["role", "slots"], rows, printer)
     return [
         describe_local(node, cluster.process_of(node.address.port).pid)
@@ -245,6 +317,11 @@ def _print_table(
         if metrics := metrics_port(cluster, cluster.directives, address.port):
             rows[-1].append(f"http://{Address(cluster.host, metrics)}/metrics")
     printer.table(header, rows)
+
+
+def _plain_address(cluster: LocalCluster) -> Address | None:
+    port = url_port(cluster, cluster.directives)
+    return Address(cluster.host, port) if port else None
 
 
 def _find_by_default(directory: Path) -> tuple[bool, bool]:

@@ -20,6 +20,7 @@ from pathlib import Path
 from shoal.cli.errors import CliError
 from shoal.cli.local.current_run import ENDED, HOW_TO_LEAVE, run_folder
 from shoal.cli.local.inventory import Inventory, LocalServer, is_same_folder, take_inventory
+from shoal.cli.local.other_servers import target_advice
 from shoal.cli.local.ports import is_open, node_at
 from shoal.cli.local.state import FIRST_PORT, default_directory, default_root, load_state
 from shoal.cli.local.target import NEEDS_LOCAL_TARGET, TARGET, target_folder, target_seeds
@@ -136,7 +137,7 @@ def select_to_connect() -> LocalServer | None:
     raise CliError(
         "no local server runs in a default folder; start one with shoal up, "
         f"or add the address of any node, such as -p {DEFAULT_PORT}",
-        [f"{server.describe()}, in {server.directory}" for server in servers],
+        [*target_advice(), *(f"{server.describe()}, in {server.directory}" for server in servers)],
     )
 
 

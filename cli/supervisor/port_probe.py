@@ -38,6 +38,14 @@ def find_conflict(host: str, port: int) -> str | None:
     return None
 
 
+def is_bound(port: int) -> bool:
+    """Whether a program has this port on the loopback address. This connects to nothing."""
+    try:
+        return _bind(LOCAL_HOST, port) is None
+    except OSError:
+        return False
+
+
 def _bind(host: str, port: int) -> str | None:
     """Bind the port for a moment. Returns the IP address of `host`, or None if the port is in use."""
     with _socket_for(host) as probe:

@@ -12,6 +12,8 @@ from shoal.cluster.slot_sets import ranges_of, ranges_to_bits
 from shoal.cluster.slots import SLOT_COUNT, slot_ranges
 
 _DETAILS_SHOWN = 5
+_SLOTS_WIDTH = 17
+"""As wide as a replica's cell, so that a table of nodes fits into 80 columns."""
 _REDIS_CLI_NOUNS = {"primary": "master", "replica": "slave"}
 
 
@@ -190,12 +192,19 @@ def describe_health(health: Health) -> dict[str, Json]:
     }
 
 
-def slots_or_primary(node: LiveNode, nodes: Sequence[LiveNode]) -> str:
-    """Format a primary's slots, or the address of a replica's primary."""
+def slots_or_primary(node: LiveNode, nodes: Sequence[LiveNode], printer: Printer) -> str:
+    """Format a primary's slots, or the address of a replica's primary. On a terminal, the text is short."""
     if node.entry.is_primary:
-        return format_ranges(node.entry.ranges)
-    followed = next((other for other in nodes if other.id == node.entry.primary_id), None)
-    return f"of {followed.address}" if followed else f"of {node.entry.primary_id}"
+        text = format_ranges(node.entry.ranges)
+        is_too_wide = printer.is_terminal and len(text) > _SLOTS_WIDTH
+        return f"{node.slot_count} in {len(node.entry.ranges)} ranges" if is_too_wide else text
+    primary_id = node.entry.primary_id or ""
+    if followed := next((other for other in nodes if other.id == primary_id), None):
+        return f"of {followed.address}"
+    if printer.is_terminal:
+        listed = (entry for entry in node.view if entry.id == primary_id and entry.is_addressable)
+        return f"of {next((str(entry.address) for entry in listed), primary_id[:8])}"
+    return f"of {node.entry.primary_id}"
 
 
 def describe_local(node: LiveNode, pid: int | None) -> dict[str, Json]:

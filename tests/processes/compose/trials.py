@@ -153,6 +153,7 @@ def one_container(terminal: Terminal) -> None:
     wait_until(lambda: _health_of("cluster") == "healthy", "the container is healthy")
     with connect(password="SECRET") as client:
         assert all(client.set(key, key) for key in "abc")
+    terminal.type("docker exec cluster shoal status")
 
 
 def self_managing(terminal: Terminal) -> None:
