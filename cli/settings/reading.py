@@ -56,8 +56,8 @@ class _Library:
 
 
 async def read_settings(link: Client) -> Settings:
-    *replies, info, server = await link.call_many(
-        [*_QUESTIONS.values(), ("INFO", "search"), ("INFO", "server")]
+    *replies, info, server, clients = await link.call_many(
+        [*_QUESTIONS.values(), ("INFO", "search"), ("INFO", "server"), ("INFO", "clients")]
     )
     search = parse_info_reply(info)
     users, functions, directives = (each if isinstance(each, list) else None for each in replies)
@@ -66,7 +66,7 @@ async def read_settings(link: Client) -> Settings:
         link.address,
         None if users is None else {user.name: user for user in map(User.parse, _strings(users))},
         None if functions is None else {each.name: each.code for each in libraries if each.has_functions},
-        None if directives is None else {text_of(name): value for name, value in _pairs(directives).items()},
+        None if directives is None else _configured_directives(directives, clients),
         {
             subject: f"{link.address} refuses {' '.join(command[:2])} ({reason_of(reply)})"
             for (subject, command), reply in zip(_QUESTIONS.items(), replies, strict=True)
@@ -77,6 +77,14 @@ async def read_settings(link: Client) -> Settings:
         bool(parse_info_reply(server).get("config_file")),
         [each.name for each in libraries if not each.has_functions],
     )
+
+
+def _configured_directives(values: Sequence[Reply], clients_info: Reply) -> Directives:
+    """Parse the reply to CONFIG GET. A `maxclients` that the node has lowered by itself is no setting."""
+    directives = {text_of(name): value for name, value in _pairs(values).items()}
+    if configured := parse_info_reply(clients_info).get("maxclients_configured"):
+        directives["maxclients"] = configured.encode()
+    return directives
 
 
 async def read_libraries(link: Client, *selection: str | bytes) -> dict[bytes, bytes]:

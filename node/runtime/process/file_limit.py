@@ -32,15 +32,17 @@ KEPT_FROM_THE_BUS = 8
 
 
 def limit_clients(config: Config, log: Log, peers: int = 0) -> None:
-    """Raise the open-file limit to fit `maxclients`, or lower `maxclients` to fit the limit."""
-    wanted = config.maxclients
-    config.maxclients = max(1, allow_configured_clients(config, peers))
-    if config.maxclients < wanted:
-        links = f", beside the links to {peers} other nodes" if peers else ""
+    """Raise the open-file limit to fit `maxclients`, or lower `maxclients` to fit, and log that once."""
+    possible = max(1, allow_configured_clients(config, peers))
+    if possible >= config.maxclients:
+        return
+    if "maxclients" not in config.overridden:
+        outlook = " It falls further as nodes join." if config.cluster_enabled else ""
         log.warning(
-            f"You requested maxclients of {wanted} requiring more open files than the system allows{links}."
-            f" maxclients has been reduced to {config.maxclients}; raise 'ulimit -n' for more."
+            f"maxclients has been reduced to {possible}, because the system allows too few open files for"
+            f" {config.maxclients}.{outlook} Raise 'ulimit -n' for more."
         )
+    config.override("maxclients", possible)
 
 
 def allow_configured_clients(config: Config, peers: int = 0) -> int:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from shoal.node.server.acl.lines import UserLine
@@ -62,6 +62,8 @@ class Config(
         """The settings for modules of Redis that the built-in ones lack."""
         self.users: list[UserLine] = []
         """The `user` lines, in the order of the file."""
+        self.overridden: Mapping[str, Any] = {}
+        """The configured value of each directive for which the node has chosen another, by name."""
         self._hooks: list[tuple[frozenset[str], Hook]] = []
         for directive in DIRECTIVES.values():
             self.__dict__[directive.attribute] = directive.default
@@ -72,6 +74,16 @@ class Config(
 
     def value(self, directive: Directive[Any]) -> Any:
         return self.__dict__[directive.attribute]
+
+    def configured(self, directive: Directive[Any]) -> Any:
+        """Return the value that the user has set, or the default, even if the node overrides it."""
+        return self.overridden.get(directive.name, self.value(directive))
+
+    def override(self, name: str, value: object) -> None:
+        """Put a value in force that the node has chosen. It is not saved, and ends when the user sets one."""
+        directive = DIRECTIVES[name]
+        self.overridden = {**self.overridden, directive.name: self.configured(directive)}
+        setattr(self, directive.attribute, value)
 
     def shown(self, name: str) -> str:
         """Return a directive's value as CONFIG GET prints it. Raises KeyError for an unknown name."""
@@ -89,6 +101,8 @@ class Config(
         if adding:
             value = directive.joined(self.value(directive), value)
         self.__dict__[directive.attribute] = value
+        if directive.name in self.overridden:  # a new dict, because `change` may restore the old one
+            self.overridden = {key: old for key, old in self.overridden.items() if key != directive.name}
 
     def without_effect(self) -> Iterator[tuple[str, str]]:
         """Yield each directive that was set but has no effect, with the reason."""

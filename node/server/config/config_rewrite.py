@@ -67,7 +67,7 @@ def hints_about(text: str) -> list[str]:
 
 
 def _up_to_date(lines: Sequence[str], config: Config) -> set[str]:
-    """Return the directives whose lines already produce the current value."""
+    """Return the directives whose lines already produce the configured value."""
     reader = ConfigReader(Config(), lambda pattern: [])
     invalid: set[str] = set()
     for line in lines:
@@ -80,18 +80,18 @@ def _up_to_date(lines: Sequence[str], config: Config) -> set[str]:
     return {
         name
         for name in reader.seen - invalid
-        if reader.config.value(DIRECTIVES[name]) == config.value(DIRECTIVES[name])
+        if reader.config.value(DIRECTIVES[name]) == config.configured(DIRECTIVES[name])
     }
 
 
 def _lines_to_write(config: Config) -> dict[str, list[str]]:
-    """For each directive, the arguments of the lines that would set its present value."""
+    """For each directive, the arguments of the lines that would set its configured value."""
     directives = {directive.name: directive for directive in DIRECTIVES.values()}
-    return {name: directive.file_lines(config.value(directive)) for name, directive in directives.items()}
+    return {name: each.file_lines(config.configured(each)) for name, each in directives.items()}
 
 
 def _at_default(config: Config, name: str) -> bool:
-    return bool(config.value(DIRECTIVES[name]) == DIRECTIVES[name].default)
+    return bool(config.configured(DIRECTIVES[name]) == DIRECTIVES[name].default)
 
 
 def _directive_of(line: str) -> str | None:

@@ -1,6 +1,7 @@
 """A node with a low limit on open files keeps descriptors for its snapshots and for its cluster."""
 
 import os
+import re
 import resource
 import select
 import socket
@@ -11,6 +12,7 @@ import pytest
 
 from shoal.node.resp.writer import encode_command
 from shoal.node.runtime.process.file_limit import KEPT_FOR_FILES, LINKS_PER_PEER
+from tests.cli.conftest import shoal
 from tests.optional import needs_program
 from tests.patience import DEADLINE_SECONDS
 from tests.processes.nodes import HOST, SHOAL, Node, connect, running_node, wait_until
@@ -74,3 +76,30 @@ def test_maxclients_makes_room_for_the_links_to_a_node_that_joins(tmp_path):
         assert lowered == alone - KEPT_FOR_FILES - LINKS_PER_PEER
         with pytest.raises(hiredis.ReplyError, match=f"try with {lowered}"):
             node.ask("CONFIG", "SET", "maxclients", alone)
+
+
+def test_a_lowered_maxclients_is_logged_once_and_neither_copied_nor_saved(tmp_path):
+    def limited(name, text=""):
+        file = tmp_path / f"{name}.conf"
+        file.write_text(text)
+        return running_node(tmp_path / name, "--cluster-enabled", "yes", command=(*LIMITED, str(file)))
+
+    def rewritten(node, name):
+        node.ask("CONFIG", "REWRITE")
+        return re.findall(r"^maxclients (.*)", (tmp_path / f"{name}.conf").read_text(), re.MULTILINE)
+
+    with limited("first") as first, limited("second") as second, limited("third", "maxclients 500") as third:
+        seed = f"{HOST}:{first.port}"
+        assert shoal("create", seed, "--yes").status == 0
+        added = shoal("add-node", f"{HOST}:{second.port}", seed)
+        assert added.status == 0 and "maxclients" not in added.out
+        assert "maxclients 500 (not 10000)" in shoal("add-node", f"{HOST}:{third.port}", seed).out
+        assert first.log.count("maxclients has been reduced") == 1
+        assert (rewritten(first, "first"), rewritten(third, "third")) == ([], ["500"])
+
+        _, lowered = first.ask("CONFIG", "GET", "maxclients")
+        with pytest.raises(hiredis.ReplyError, match=f"try with {lowered}"):
+            first.ask("CONFIG", "SET", "maxclients", 600)
+        assert rewritten(first, "first") == []
+        first.ask("CONFIG", "SET", "maxclients", lowered)
+        assert rewritten(first, "first") == [lowered]

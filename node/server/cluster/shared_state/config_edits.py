@@ -74,7 +74,7 @@ class ConfigEdits:
         self._users = users
         self._directives = directives
         self.configured = directives.values() if context.config.cluster_enabled else {}
-        """What the configuration says. Directives are read now, before the runtime lowers `maxclients`."""
+        """What the configuration says. Directives are read now, before any entry changes them."""
         self._pending: dict[Key, list[bytes]] = {}
         """The edits that are not shared yet, each with the digests from before it."""
         self._rewritten: dict[Key, Value] | None = None

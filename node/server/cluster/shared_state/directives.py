@@ -34,10 +34,13 @@ class SharedDirectives:
         self._context = context
 
     def values(self) -> dict[Key, Value]:
-        """Return the current value of every directive that can be shared."""
-        in_force = vars(self._context.config)  # it lacks the directives that were declared after it was made
+        """Return the configured value of every directive that can be shared."""
+        config = self._context.config
+        declared = vars(config)  # it lacks the directives that were declared after it was made
         return {
-            (DIRECTIVE, each.name.encode()): _value_of(each.show(in_force.get(each.attribute, each.default)))
+            (DIRECTIVE, each.name.encode()): _value_of(
+                each.show(config.configured(each) if each.attribute in declared else each.default)
+            )
             for each in DIRECTIVES.values()
             if each.shareable
         }

@@ -195,10 +195,12 @@ def _clients(server: Server, *, as_standalone: bool = False) -> str:
         connected = sum([not session.is_of_node for session in server.sessions.values()])
         # These clients of the proxy only wait for the replies to their earlier commands.
         blocked -= len(server.blocked.by_reason(BlockReason.FORWARDED))
+    configured = server.config.overridden.get("maxclients")
+    lowered_from = f"maxclients_configured:{configured}\r\n" if configured else ""
     return (
         f"connected_clients:{connected}\r\n"
         f"cluster_connections:{len(server.cluster.view.links) if server.cluster is not None else 0}\r\n"
-        f"maxclients:{server.config.maxclients}\r\n"
+        f"maxclients:{server.config.maxclients}\r\n{lowered_from}"
         f"client_recent_max_output_buffer:{most_output}\r\n"
         f"blocked_clients:{blocked}\r\n"
         f"tracking_clients:{len(server.tracking.trackers)}\r\n"
