@@ -29,6 +29,7 @@ from shoal.node.server.state.keys_in_doubt import KeysInDoubt
 from shoal.node.server.state.remembered_pops import RememberedPops
 from shoal.node.server.state.session import Session
 from shoal.node.server.state.statistics import Statistics
+from shoal.node.server.state.unknown_endpoints import supports_unknown_endpoint
 from shoal.support.releases import find_release
 
 if TYPE_CHECKING:
@@ -161,6 +162,7 @@ class ServerContext:
             tls=session.is_tls if session else config.tls_cluster,
             ipv6=local_address.startswith("["),
             network=network,
+            supports_unknown_endpoint=session is not None and supports_unknown_endpoint(session),
         )
 
     def new_session_id(self) -> int:
