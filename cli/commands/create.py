@@ -13,6 +13,7 @@ from shoal.cli.commands.del_node import run_del_node
 from shoal.cli.console.output import Printer, confirm
 from shoal.cli.console.wording import count
 from shoal.cli.diagnosis.plans import warn_of_new_cluster
+from shoal.cli.diagnosis.reachability import wildcard_addresses
 from shoal.cli.diagnosis.resilience import too_few_voters
 from shoal.cli.errors import CliError
 from shoal.cli.local.client_settings import print_settings, sentinel_settings
@@ -44,7 +45,7 @@ from shoal.cli.topology.reports import describe_health, describe_nodes, print_ch
 from shoal.cli.topology.single_shard import DURABLE_WITNESS, require_directives
 from shoal.cli.topology.slot_plans import Shard, plan_cluster
 from shoal.cli.topology.starting_nodes import StartingNodes
-from shoal.cli.topology.views import LiveNode
+from shoal.cli.topology.views import LiveNode, Topology
 from shoal.cli.topology.zones import read_zones
 from shoal.cluster.slot_sets import ALL_SLOTS
 
@@ -96,9 +97,7 @@ async def run_create(
         print_check(cluster.view, health, printer)
         if printer.is_brief and health.sound and is_ready:
             printer.ok(f"The cluster serves, with {count(len(cluster.view.nodes), 'node')}.")
-        if existing is not None and existing.replacements:  # a whole shard may have been given up
-            for finding in too_few_voters(poll_from_view(cluster.view, {})):
-                printer.warning(str(finding))
+        _warn_of_risks(cluster.view, printer, has_lost_nodes=bool(existing and existing.replacements))
         if primary := cluster.view.single_shard:
             printer.line(f"Every node answers as a Sentinel for the name {primary.sentinel_name}:")
             secured = credentials.password is not None
@@ -110,6 +109,15 @@ async def run_create(
             {"seconds": round(seconds, 3), **describe_health(health), "nodes": describe_nodes(cluster.view)}
         )
         return 0 if is_accepted or (health.sound and is_ready) else 1
+
+
+def _warn_of_risks(view: Topology, printer: Printer, *, has_lost_nodes: bool) -> None:
+    poll = poll_from_view(view, {})
+    findings = list(wildcard_addresses(poll))
+    if has_lost_nodes:  # a whole shard may have been given up
+        findings += too_few_voters(poll)
+    for finding in findings:
+        printer.warning(str(finding))
 
 
 async def _wait_until_ready(links: Links, printer: Printer, *, single_shard: bool) -> bool:

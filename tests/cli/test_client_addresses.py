@@ -6,6 +6,7 @@ import sys
 from contextlib import ExitStack
 
 import pytest
+import redis
 
 from tests.cli.conftest import shoal
 from tests.cli.published_ports import published
@@ -67,3 +68,26 @@ def test_a_cluster_is_administered_through_its_published_ports(tmp_path, server)
         report = succeed("failover", second)
         assert {node["address"] for node in report["nodes"]} == set(addresses)
         assert nodes[2].ask("GET", KEY) == "value"
+
+
+@needs(VALKEY9_SERVER)
+def test_create_check_and_why_warn_of_a_wildcard_address(tmp_path):
+    wildcard = (*DIRECTIVES[:-1], "0.0.0.0")
+    with running_nodes(tmp_path, 1, *wildcard, command=(str(VALKEY9_SERVER),)) as (node,):
+        for command in (("create", "--yes"), ("check",), ("why", "cluster")):
+            assert "announce a wildcard address" in shoal(*command, node.address).out
+        node.ask("CONFIG", "SET", "cluster-announce-client-ipv4", HOST)
+        assert "wildcard address" not in shoal("check", node.address).out
+
+
+@pytest.mark.parametrize("directive", ["cluster-announce-client-ipv4", "cluster-announce-ip"])
+def test_the_tool_and_redis_py_keep_their_host_in_place_of_a_wildcard(tmp_path, directive):
+    directives = ("--cluster-enabled", "yes", "--bind", HOST, OUTSIDE, f"--{directive}", "0.0.0.0")
+    with running_nodes(tmp_path, 2, *directives) as nodes:
+        first, second = (f"{OUTSIDE}:{node.port}" for node in nodes)
+        succeed("create", first, second, "--yes")
+        with redis.RedisCluster(OUTSIDE, nodes[1].port) as client:
+            assert client.set(KEY, "value")
+            moved = succeed("reshard", first, "--ranges", SLOT, "--to", second, "--key-by-key", "--yes")
+            assert (moved["moved_keys"], client.get(KEY)) == (1, b"value")
+            assert {node.name for node in client.get_nodes()} == {first, second}
