@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 import argparse
-from collections.abc import Sequence
-from contextlib import suppress
+import io
+import os
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, redirect_stderr, suppress
 
 from shoal.cli.arguments import build_parser
 from shoal.cli.console.command_parser import SubcommandParser
 from shoal.cli.console.output import Printer
-from shoal.cli.console.terminal import discard_output, prepare_streams
+from shoal.cli.console.passwords import PasswordFilter
+from shoal.cli.console.terminal import discard_output, prepare_streams, print_stderr
 from shoal.cli.declarations.command import Declaration
 from shoal.cli.errors import CliError, ConnectionLostError, OutputError
 from shoal.cli.shell.options import cluster_command, split_arguments
@@ -19,10 +22,12 @@ def run(arguments: Sequence[str]) -> int:
     """Run one command and return its exit status."""
     prepare_streams()
     only = arguments[0] if arguments and "--cluster" not in arguments else None
-    options = parse_arguments(build_parser(only), arguments)
+    passwords = PasswordFilter([*arguments, os.environ.get("SHOAL_TARGET", "")])
+    with _filtered_usage_errors(passwords):
+        options = parse_arguments(build_parser(only), arguments)
     declaration: Declaration = options.declaration
     as_redis_cli = arguments[0] == "cli"  # with --cluster
-    printer = Printer(as_json=getattr(options, "json", False), as_redis_cli=as_redis_cli)
+    printer = Printer(as_json=getattr(options, "json", False), as_redis_cli=as_redis_cli, passwords=passwords)
     try:
         return declaration.run(options, printer)
     except (CliError, OSError, BaseExceptionGroup) as problem:
@@ -32,6 +37,18 @@ def run(arguments: Sequence[str]) -> int:
 
             cause.details = [*cause.details, *advice_for_lost(options.seeds)]
         return _report(printer, cause)
+
+
+@contextmanager
+def _filtered_usage_errors(passwords: PasswordFilter) -> Iterator[None]:
+    """Hide passwords in what the parsers print on standard error. They quote any word that they refuse."""
+    printed = io.StringIO()
+    try:
+        with redirect_stderr(printed):
+            yield
+    finally:
+        usage, separator, message = printed.getvalue().partition(": error: ")
+        print_stderr(usage + separator + passwords.hide_in_usage_error(message), end="")
 
 
 def parse_arguments(parser: SubcommandParser, arguments: Sequence[str]) -> argparse.Namespace:

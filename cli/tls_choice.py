@@ -3,22 +3,33 @@
 from __future__ import annotations
 
 from argparse import Namespace
-from dataclasses import fields
+from collections.abc import Sequence
+from dataclasses import replace
 from pathlib import Path
 
 from shoal.cli.local.certificates import client_options
 from shoal.cli.local.selection import select_to_connect
 from shoal.cli.local.state import load_state
-from shoal.cli.network.tls import TlsOptions
+from shoal.cli.logins import url_of
+from shoal.cli.network.addresses import Address, Seeds
+from shoal.cli.network.tls import OPTION_NAMES, TlsOptions
+
+_FILES = ("cacert", "cert", "key")
 
 
 def choose_tls(options: Namespace) -> TlsOptions | None:
-    """Return the command's TLS options, or None for plain TCP.
+    """Return the command's TLS options, or None for plain TCP."""
+    tls = shared_tls(options)
+    return tls and with_url(tls, url_of(options), getattr(options, "seeds", None) or ())
+
+
+def shared_tls(options: Namespace) -> TlsOptions | None:
+    """Return the TLS options that also apply to a second server. Of a URL, those are only the files.
 
     Any TLS option implies --tls. Without options, a local cluster is reached with its own certificates.
     """
     if has_certificate_options(options):
-        return _given(options)
+        return given_tls(options, url_of(options))
     directory = _local_directory(options)
     if directory is not None:
         saved = load_state(directory)
@@ -30,12 +41,22 @@ def choose_tls(options: Namespace) -> TlsOptions | None:
 
 def has_certificate_options(options: Namespace) -> bool:
     """Whether any TLS option other than --tls was given."""
-    return _given(options) != TlsOptions()
+    return given_tls(options, url_of(options)) != TlsOptions()
 
 
-def _given(options: Namespace) -> TlsOptions:
-    """Collect the certificate options from the command line."""
-    return TlsOptions(**{field.name: getattr(options, field.name) for field in fields(TlsOptions)})
+def given_tls(options: Namespace, url: Seeds) -> TlsOptions:
+    """Collect the certificate options from the command line, and the files that a URL names."""
+    given = {name: getattr(options, name) for name in OPTION_NAMES}
+    for name in _FILES:
+        given[name] = given[name] or url.parameters.tls.get(name)
+    return TlsOptions(**given)
+
+
+def with_url(tls: TlsOptions, url: Seeds, seeds: Sequence[Address | str]) -> TlsOptions:
+    """Add a URL's parameters where no option overrides them, and the hosts of the seeds."""
+    unset = {name: value for name, value in url.parameters.tls.items() if not getattr(tls, name)}
+    hosts = tuple(seed.host for seed in seeds if isinstance(seed, Address) and not seed.is_socket)
+    return replace(tls, **unset, seed_hosts=hosts)
 
 
 def _local_directory(options: Namespace) -> Path | None:

@@ -41,10 +41,12 @@ class Authority:
         self._ca.cert_pem.write_to_path(self.ca)
         self.cert, self.key = self.issue("node")
 
-    def issue(self, name: str, *, is_rsa: bool = False, **options: Any) -> tuple[str, str]:
+    def issue(
+        self, name: str, *, is_rsa: bool = False, names: Sequence[str] = (HOST, "localhost"), **options: Any
+    ) -> tuple[str, str]:
         """Write a certificate and its key, and return their paths. The options are trustme's."""
         key_type = trustme.KeyType.RSA if is_rsa else trustme.KeyType.ECDSA
-        leaf = self._ca.issue_cert(HOST, "localhost", key_type=key_type, **{"common_name": name, **options})
+        leaf = self._ca.issue_cert(*names, key_type=key_type, **{"common_name": name, **options})
         cert, key = (str(self.directory / f"{name}.{kind}") for kind in ("crt", "key"))
         leaf.cert_chain_pems[0].write_to_path(cert)
         leaf.private_key_pem.write_to_path(key)

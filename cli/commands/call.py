@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from shoal.cli.console.output import Json, Printer, text_of
+from shoal.cli.console.passwords import PasswordFilter, hide_in_command
 from shoal.cli.errors import CliError, ReplyError
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Credentials
@@ -56,7 +57,8 @@ async def run_call(
             except CliError as failure:
                 return ReplyError(str(failure))
 
-        printer.step(f"Calling {' '.join(command)}")
+        printer.step(f"Calling {' '.join(hide_in_command(command))}")
+        printer.passwords = PasswordFilter()  # a reply is data, even if it equals the URL of the seed
         placement = await read_placement(cluster) if covers_all_keys else None
         replies = await for_each(nodes, call)
         _report(list(zip(nodes, replies, strict=True)), printer)

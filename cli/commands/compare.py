@@ -34,13 +34,11 @@ class Side(NamedTuple):
     address: Address
     credentials: Credentials
     database: int | None
+    timeout_ms: int
 
 
-async def run_compare(
-    first: Side, second: Side, printer: Printer, *, patterns: Sequence[bytes], timeout_ms: int
-) -> int:
+async def run_compare(first: Side, second: Side, printer: Printer, *, patterns: Sequence[bytes]) -> int:
     """Compare all databases, or the one that the URLs name. Returns 1 if any key differs."""
-    timeout = CALL_TIMEOUT + timeout_ms / 1000
     findings = Findings()
     selection = Selection(tuple(patterns))
     async with (
@@ -48,8 +46,8 @@ async def run_compare(
         open_source(second.address, second.credentials) as cluster_b,
     ):
         printer.step(f"Comparing {first.address} (A) with {second.address} (B)")
-        a = Dataset(cluster_a, "A", timeout)
-        b = Dataset(cluster_b, "B", timeout)
+        a = Dataset(cluster_a, "A", CALL_TIMEOUT + first.timeout_ms / 1000)
+        b = Dataset(cluster_b, "B", CALL_TIMEOUT + second.timeout_ms / 1000)
         sizes_a = await a.count_keys()
         sizes_b = await b.count_keys()
         named = [side.database for side in (first, second) if side.database is not None]

@@ -87,6 +87,7 @@ async def run_import(
     *,
     source: Address,
     source_credentials: Credentials,
+    source_timeout_ms: int,
     source_database: int | None,
     target_database: int | None,
     patterns: Sequence[bytes],
@@ -94,10 +95,9 @@ async def run_import(
     force: bool,
 ) -> int:
     """Send each key to the owner of its slot, if that has its database. Returns 1 unless all arrived."""
-    timeout = CALL_TIMEOUT + options.timeout_ms / 1000
     async with open_any(seed, credentials) as cluster, open_source(source, source_credentials) as origin:
         printer.step(f"Importing data from {source} to {_kind_of(cluster)} {seed}")
-        reader = Dataset(origin, "the source", timeout, options.batch_keys)
+        reader = Dataset(origin, "the source", CALL_TIMEOUT + source_timeout_ms / 1000, options.batch_keys)
         sizes = await reader.count_keys()
         info = await _read_info(_any_primary(reader))
         await _refuse_same_process(cluster, info)
@@ -115,7 +115,7 @@ async def run_import(
             transfers = [
                 each._replace(keys=await count_matching(reader, each.source, selection)) for each in transfers
             ]
-        target = Dataset(cluster, "the target", timeout)
+        target = Dataset(cluster, "the target", CALL_TIMEOUT + options.timeout_ms / 1000)
         job = Job(reader, target, transfers, selection, options, copy, CompactionRuleCopier(cluster), printer)
         await _select(job, transfers[0])
         await _require_room(job, force=force)

@@ -21,7 +21,7 @@ def one_server(text: str) -> Seeds:
     except ValueError as problem:
         raise argparse.ArgumentTypeError(str(problem)) from None
     if len(found.addresses) > 1:
-        raise argparse.ArgumentTypeError(f"{text!r} is a list; give one address")
+        raise argparse.ArgumentTypeError("that is a list; give one address")
     return found
 
 
@@ -112,15 +112,17 @@ def percentage(text: str) -> float:
 
 
 def apply_url(url: Seeds, options: argparse.Namespace) -> None:
-    """Set the options for all that a URL has besides its address."""
+    """Set the options that a URL implies, and keep it as `options.url` for its other settings."""
     options.tls |= url.tls
     if url.database or options.database is None:  # /0 does not override -n
         options.database = url.database
     if url.password is not None and not (url.password == HIDDEN_PASSWORD and options.password):
         options.user = url.user
         options.password = url.password
-    for option, path in url.tls_files.items():
-        setattr(options, option, getattr(options, option) or path)
+    elif url.user is not None:
+        options.user = options.user or url.user
+    if url.addresses:
+        options.url = url
 
 
 class SeedAction(argparse.Action):

@@ -13,6 +13,7 @@ import unicodedata
 from collections.abc import Mapping, Sequence
 from typing import TextIO
 
+from shoal.cli.console.passwords import PasswordFilter
 from shoal.cli.console.terminal import print_stderr
 from shoal.cli.errors import CliError, OutputError
 
@@ -51,8 +52,14 @@ class Printer:
     """
 
     def __init__(
-        self, *, as_json: bool = False, out: TextIO | None = None, as_redis_cli: bool = False
+        self,
+        *,
+        as_json: bool = False,
+        out: TextIO | None = None,
+        as_redis_cli: bool = False,
+        passwords: PasswordFilter | None = None,
     ) -> None:
+        self.passwords = passwords or PasswordFilter()
         self.as_json = as_json
         self.out = out or sys.stdout
         self.errors: list[str] = []
@@ -70,7 +77,7 @@ class Printer:
     def line(self, text: str = "", color: str = "") -> None:
         if self.as_json:
             return
-        text = escape(text)
+        text = escape(self.passwords.hide(text))
         if color and self._colored:
             text = f"{color}{text}{_RESET}"
         self._print(text)
@@ -96,7 +103,7 @@ class Printer:
 
     def failure(self, failure: CliError) -> None:
         """Print why a command has failed on standard error, and as a document in JSON mode."""
-        stderr = Printer(out=sys.stderr)
+        stderr = Printer(out=sys.stderr, passwords=self.passwords)
         stderr.error(str(failure))
         for line in failure.details:
             stderr.line(f"   {line}")
@@ -124,7 +131,7 @@ class Printer:
         whole: dict[str, Json] = {
             "ok": not self.errors, "errors": self.errors, "warnings": self.warnings, **fields
         }  # fmt: skip
-        self._print(json.dumps(whole, indent=2))
+        self._print(self.passwords.hide(json.dumps(whole, indent=2)))
 
     def _print(self, text: str) -> None:
         try:

@@ -10,13 +10,14 @@ from functools import partial
 from typing import TYPE_CHECKING, TypeAlias
 
 from shoal.cli.console.output import Printer
-from shoal.cli.console.terminal import ask_password, print_stderr
+from shoal.cli.console.terminal import print_stderr
 from shoal.cli.declarations.shared_options import add_login_options
 from shoal.cli.errors import CliError
 from shoal.cli.local.current_run import exemption_from_faults, refuse_inside_run
 from shoal.support.systems import CAN_RUN_NODES, NEEDS_POSIX
 
 if TYPE_CHECKING:
+    from shoal.cli.declarations.sides import Sides
     from shoal.cli.network.client import Credentials
 
 Subparsers: TypeAlias = "argparse._SubParsersAction[ArgumentParser]"
@@ -68,6 +69,8 @@ class Command(Declaration):
     starts_nodes = False
     reads_database = False
     """Whether `bind` obeys or refuses `options.database`, the number in a URL. It must if it changes keys."""
+    sides: Sides | None = None
+    """Set if the command has a second server."""
 
     def add_options(self, parser: ArgumentParser) -> None:
         raise NotImplementedError
@@ -85,6 +88,8 @@ class Command(Declaration):
         parser.set_defaults(database=None)
         self.add_options(parser)
         add_login_options(parser)
+        if self.sides:
+            self.sides.add_options(parser)
         return parser
 
     def run(self, options: Namespace, printer: Printer) -> int:
@@ -95,7 +100,8 @@ class Command(Declaration):
         import trio
 
         from shoal.cli.local.target import apply_target_seeds
-        from shoal.cli.network.client import Credentials
+        from shoal.cli.logins import choose_login, url_of
+        from shoal.cli.network.client import CONNECT_TIMEOUT, Credentials
         from shoal.cli.seeds import choose_seed
         from shoal.cli.tls_choice import choose_tls
         from shoal.cli.topology.names import resolve_node_options
@@ -105,10 +111,17 @@ class Command(Declaration):
             apply_target_seeds(options)
         if options.database and not self.reads_database:  # scripts end any URL in /0
             print_stderr(f"shoal {self.name} covers all databases, not only database {options.database}.")
-        password = ask_password("") if options.askpass else options.password
+        login = choose_login(options)
         credentials = Credentials(
-            options.user, password, tls=choose_tls(options), on_connect=exemption_from_faults()
+            login.user,
+            login.password,
+            may_be_user=login.may_be_user,
+            tls=choose_tls(options),
+            on_connect=exemption_from_faults(),
+            connect_timeout=url_of(options).parameters.connect_timeout or CONNECT_TIMEOUT,
         )
+        if self.sides:
+            credentials = self.sides.name_first(credentials)
         if "seeds" in options:
             options.seed = trio.run(choose_seed, options.seeds, credentials, strict_exception_groups=True)
             trio.run(resolve_node_options, options, credentials, strict_exception_groups=True)

@@ -9,10 +9,9 @@ from typing import TYPE_CHECKING
 
 from shoal.cli.console.argument_values import natural, one_server, path_name, positive
 from shoal.cli.console.output import Printer
-from shoal.cli.console.terminal import ask_password
 from shoal.cli.declarations.command import Command, Work, bind_options
 from shoal.cli.declarations.shared_options import add_option, add_seed, add_transfer_options, migrate_options
-from shoal.cli.errors import CliError
+from shoal.cli.declarations.sides import Sides
 
 if TYPE_CHECKING:
     from shoal.cli.network.client import Credentials
@@ -34,33 +33,9 @@ def _add_match(parser: ArgumentParser) -> None:
     )
 
 
-def _other_login(options: Namespace, name: str, first: Credentials) -> Credentials:
-    """Build the login for a second server, from the URL in `options.NAME` and the options `--NAME-...`.
-
-    It shares the TLS settings of the first, unless it has its own. It never gets the first one's password.
-    """
-    from shoal.cli.network.client import Credentials
-    from shoal.cli.network.tls import TlsOptions
-
-    given = vars(options)
-    url = given[name]
-    (address,) = url.addresses
-    if given[f"{name}_no_tls"] and url.tls:
-        raise CliError(f"the URL of {address} asks for TLS; leave out --{name}-no-tls")
-    tls = first.tls or (TlsOptions() if url.tls else None)
-    if files := url.tls_files:
-        tls = TlsOptions(cacert=files.get("cacert"), cert=files.get("cert"), key=files.get("key"))
-    password = ask_password(f" of {address}") if given[f"{name}_askpass"] else given[f"{name}_pass"]
-    return Credentials(
-        given[f"{name}_user"] or url.user,
-        password or url.password,
-        options=f"--{name}-pass (and --{name}-user)",
-        tls=None if given[f"{name}_no_tls"] else tls,
-    )
-
-
 class Import(Command):
     name = "import"
+    sides: Sides = Sides("the target", "the source", "from")
     reads_database = True
     summary = "move or copy the keys of a server or a cluster into another one"
     examples = (
@@ -85,14 +60,6 @@ class Import(Command):
             metavar="HOST:PORT",
             help="the server or any node with the keys; a number in a URL means only that database",
         )
-        add_option(parser, "from-user", help="user name for the source server")
-        add_option(parser, "from-pass", metavar="PASSWORD", help="password for the source server")
-        add_option(parser, "from-askpass", action="store_true", help="ask for that password on the terminal")
-        parser.add_argument(
-            "--from-no-tls",
-            action="store_true",
-            help="reach the source without TLS, though the target has it",
-        )
         add_option(parser, "copy", action="store_true", help="keep the keys on the source server")
         _add_match(parser)
         _add_force(parser)
@@ -111,7 +78,8 @@ class Import(Command):
             printer,
             migrate_options(options),
             source=source,
-            source_credentials=_other_login(options, "from", credentials),
+            source_credentials=self.sides.second_credentials(options),
+            source_timeout_ms=self.sides.second_timeout_ms(options),
             source_database=url.database,
             target_database=options.database,
         )
@@ -119,6 +87,7 @@ class Import(Command):
 
 class Compare(Command):
     name = "compare"
+    sides: Sides = Sides("side A", "side B", "b")
     reads_database = True
     summary = "compare the keys of two servers or clusters; exit status 1 if they differ"
     examples = (
@@ -132,10 +101,6 @@ class Compare(Command):
     def add_options(self, parser: ArgumentParser) -> None:
         add_seed(parser, alone=False)
         parser.add_argument("b", type=one_server, metavar="B", help="the other server, or any of its nodes")
-        parser.add_argument("--b-user", metavar="USER", help="user name for B")
-        parser.add_argument("--b-pass", metavar="PASSWORD", help="password for B")
-        parser.add_argument("--b-askpass", action="store_true", help="ask for that password on the terminal")
-        parser.add_argument("--b-no-tls", action="store_true", help="reach B without TLS, though A has it")
         _add_match(parser)
         parser.add_argument(
             "--timeout", type=positive, default=60000, metavar="MS",
@@ -145,9 +110,14 @@ class Compare(Command):
     def bind(self, options: Namespace, credentials: Credentials, printer: Printer) -> Work:
         from shoal.cli.commands.compare import Side, run_compare
 
-        a = Side(options.seed, credentials, options.database)
-        b = Side(options.b.addresses[0], _other_login(options, "b", credentials), options.b.database)
-        return bind_options(run_compare, options, a, b, printer, timeout_ms=options.timeout)
+        a = Side(options.seed, credentials, options.database, options.timeout)
+        b = Side(
+            options.b.addresses[0],
+            self.sides.second_credentials(options),
+            options.b.database,
+            self.sides.second_timeout_ms(options),
+        )
+        return bind_options(run_compare, options, a, b, printer)
 
 
 class Backup(Command):

@@ -48,16 +48,21 @@ def add_login_options(parser: argparse.ArgumentParser) -> None:
     )
     add("--user", help="user name that goes with the password")
     add("--askpass", action="store_true", help="ask for the password on the terminal")
-    add("--tls", action="store_true", help="use TLS; each option below implies it")
-    add("--cacert", metavar="FILE", help="CA certificates to trust (default: the system's)")
-    add("--cacertdir", metavar="DIR", help="folder of CA certificates to trust")
-    add("--cert", metavar="FILE", help="client certificate")
-    add("--key", metavar="FILE", help="private key of the client certificate")
-    add("--sni", metavar="HOST", help="server name to ask for")
-    add("--insecure", action="store_true", help="do not verify the server's certificate")
-    add("--tls-ciphers", metavar="LIST", help="ciphers for TLS 1.2, separated by colons")
-    add("--tls-ciphersuites", metavar="LIST", help="ciphers for TLS 1.3, separated by colons")
+    add_tls_options(group, "--")
     fold_in_usage(parser, group._group_actions, "LOGIN AND TLS OPTIONS")
+
+
+def add_tls_options(group: argparse._ArgumentGroup, prefix: str) -> None:
+    add = group.add_argument
+    add(f"{prefix}tls", action="store_true", help="use TLS; each option below implies it")
+    add(f"{prefix}cacert", metavar="FILE", help="CA certificates to trust (default: the system's)")
+    add(f"{prefix}cacertdir", metavar="DIR", help="folder of CA certificates to trust")
+    add(f"{prefix}cert", metavar="FILE", help="client certificate")
+    add(f"{prefix}key", metavar="FILE", help="private key of the client certificate")
+    add(f"{prefix}sni", metavar="HOST", help="server name to ask for")
+    add(f"{prefix}insecure", action="store_true", help="do not verify the server's certificate")
+    add(f"{prefix}tls-ciphers", metavar="LIST", help="ciphers for TLS 1.2, separated by colons")
+    add(f"{prefix}tls-ciphersuites", metavar="LIST", help="ciphers for TLS 1.3, separated by colons")
 
 
 def add_transfer_options(parser: argparse.ArgumentParser) -> None:

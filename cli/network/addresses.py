@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
+from functools import reduce
 from ipaddress import IPv6Address, ip_address
-from urllib.parse import parse_qsl, unquote, urlsplit
+from operator import or_
+
+from shoal.cli.network.urls import MALFORMED, Parameters, parse_url
 
 MAX_PORT = 65535
 BUS_PORT_OFFSET = 10000
@@ -14,13 +17,15 @@ LOCAL_HOST = "127.0.0.1"
 DEFAULT_PORT = 6379
 HIDDEN_PASSWORD = "..."
 """Stands for the password in a printed URL."""
-_PLAIN_SCHEMES = ("redis", "valkey")
-_TLS_SCHEMES = ("rediss", "valkeys")
-_TLS_FILES = {"ssl_ca_certs": "cacert", "ssl_certfile": "cert", "ssl_keyfile": "key"}
-"""redis-py's parameters of a URL, each with the option of the same meaning."""
-_SEED = re.compile(r"\s*\w+://[^/]*@[^,]*|[^,]+")
-"""An item of a list. The password in a URL may contain commas."""
+_BEFORE_URL = re.compile(r",\s*(?=[\w+]+://)")
+"""Where a list can be split first. The password in a URL may contain commas."""
 _NAME = re.compile(r"[^\s:/,@\\]+")
+
+
+class SocketPath(str):
+    """The path of a Unix socket. It has a type of its own, so that no host in a server's reply is one."""
+
+    __slots__ = ()
 
 
 @dataclass(frozen=True, slots=True, order=True)
@@ -30,7 +35,13 @@ class Address:
     host: str
     port: int
 
+    @property
+    def is_socket(self) -> bool:
+        return isinstance(self.host, SocketPath) and not self.port
+
     def __str__(self) -> str:
+        if self.is_socket:
+            return str(self.host)
         return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
 
 
@@ -40,11 +51,13 @@ class Seeds:
 
     addresses: tuple[Address, ...]
     user: str | None = None
-    password: str | None = None
+    password: str | None = field(default=None, repr=False)
     tls: bool = False
     database: int | None = None
     """None if no URL has a number, which is not the same as /0."""
-    tls_files: Mapping[str, str] = field(default_factory=dict)
+    lone_word: str | None = field(default=None, repr=False)
+    """A login without a colon, which is a password or a user."""
+    parameters: Parameters = field(default_factory=Parameters)
 
 
 def parse_address(text: str) -> Address:
@@ -54,8 +67,14 @@ def parse_address(text: str) -> Address:
         return Address(LOCAL_HOST, int(port))
     host = host.removeprefix("[").removesuffix("]")
     if not is_host(host) or not _is_port(port):
-        raise ValueError(f"{text!r} is not an address: write HOST:PORT, such as 127.0.0.1:7000")
+        raise _not_an_address(text)
     return Address(host, int(port))
+
+
+def _not_an_address(text: str) -> ValueError:
+    if "@" in text or "=" in text:  # it may have a password
+        return ValueError("that is not an address: write HOST:PORT, or redis://USER:PASSWORD@HOST:PORT")
+    return ValueError(f"{text!r} is not an address: write HOST:PORT, such as 127.0.0.1:7000")
 
 
 def obvious_address(text: str) -> Address | None:
@@ -79,10 +98,17 @@ def is_loopback(host: str) -> bool:
 
 def parse_seeds(text: str) -> Seeds:
     """Parse comma-separated addresses and URLs. Raises ValueError with a usage hint."""
-    parts = [part.strip() for part in _SEED.findall(text) or [text]]
-    return join_seeds(
-        [_parse_url(part) if "://" in part else Seeds((parse_address(part),)) for part in parts]
-    )
+    parts = [part.strip() for part in _BEFORE_URL.split(text) if part.strip(",")] or [text]
+    return join_seeds([_parse_url(part) if "://" in part else _parse_addresses(part) for part in parts])
+
+
+def _parse_addresses(text: str) -> Seeds:
+    try:
+        return Seeds(tuple(parse_address(part.strip()) for part in re.findall("[^,]+", text) or [text]))
+    except ValueError:
+        if "@" in text or "=" in text:  # the wrong item may be a part of a password
+            raise _not_an_address(text) from None
+        raise
 
 
 def join_seeds(found: Sequence[Seeds]) -> Seeds:
@@ -94,7 +120,8 @@ def join_seeds(found: Sequence[Seeds]) -> Seeds:
         login.password,
         any(each.tls for each in found),
         _one_database(each.database for each in found if each.database is not None),
-        {option: path for each in found for option, path in each.tls_files.items()},
+        next((each.lone_word for each in found if each.lone_word and login.password is None), None),
+        reduce(or_, (each.parameters for each in found)),
     )
 
 
@@ -105,24 +132,20 @@ def _one_database(numbers: Iterable[int]) -> int | None:
 
 
 def _parse_url(text: str) -> Seeds:
-    """`redis://[[USER]:PASSWORD@]HOST[:PORT][/DATABASE]`. As in redis-py, `?db=` also names the database."""
+    """Parse a URL, and the plain addresses that follow it in a list."""
+    url = parse_url(text)
+    name, percent, zone = url.host.partition("%")
+    address = Address(f"{name.lower()}{percent}{zone}" or LOCAL_HOST, url.port or DEFAULT_PORT)
+    if url.socket_path:
+        address = Address(SocketPath(url.socket_path), 0)
+    elif not is_host(address.host) or address.port > MAX_PORT:
+        raise ValueError(MALFORMED)
     try:
-        parts = urlsplit(text)
-        port = parts.port or DEFAULT_PORT
+        others = _parse_addresses(url.others.strip()).addresses if url.others else ()
     except ValueError:
-        raise ValueError(f"{text!r} is not a URL of a server: write redis://HOST:PORT") from None
-    if parts.scheme not in _PLAIN_SCHEMES + _TLS_SCHEMES or not is_host(parts.hostname or ""):
-        raise ValueError(f"{text!r} is not a URL of a server: write redis://HOST:PORT")
-    user, password = (unquote(part) if part else None for part in (parts.username, parts.password))
-    query = parse_qsl(parts.query)
-    tls = parts.scheme in _TLS_SCHEMES
-    numbers = [value for name, value in (("db", parts.path.strip("/")), *query) if name == "db" and value]
-    for number in numbers:
-        if not re.fullmatch(r"[0-9]{1,9}", number):
-            raise ValueError(f"{number!r} is not the number of a database: write redis://HOST:PORT/1")
-    files = {_TLS_FILES[name]: value for name, value in query if tls and name in _TLS_FILES}
-    address = Address(parts.hostname or "", port)
-    return Seeds((address,), user, password, tls, _one_database(map(int, numbers)), files)
+        raise ValueError(MALFORMED) from None
+    database = _one_database(url.databases)
+    return Seeds((address, *others), url.user, url.password, url.tls, database, url.lone_word, url.parameters)
 
 
 def _is_port(text: str) -> bool:

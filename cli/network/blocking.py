@@ -14,12 +14,13 @@ import re
 import select
 import socket
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import NoReturn
 
 from shoal.cli.errors import ConnectionLostError, ReplyError
 from shoal.cli.network.addresses import Address
-from shoal.cli.network.tls import TlsOptions, describe_failure
+from shoal.cli.network.tls import CertificateError, TlsOptions
 
 _MAX_LINE = 1 << 20
 _MAX_DEPTH = 128
@@ -83,15 +84,10 @@ class BlockingClient:
         tls: TlsOptions | None = None,
     ) -> None:
         self.address = address
-        try:
-            self._socket = _open(address, connect_timeout or _CONNECT_TIMEOUT)
-        except (OSError, UnicodeError) as problem:
-            reason = getattr(problem, "strerror", None) or problem
-            raise ConnectionLostError(
-                f"cannot connect to {address} ({reason}); is the server running?"
-            ) from problem
         if tls is not None and isinstance(address, Address):
-            self._start_tls(tls, tls.sni or address.host)
+            self._socket = _open_tls(address, connect_timeout or _CONNECT_TIMEOUT, tls)
+        else:
+            self._socket = _open(address, connect_timeout or _CONNECT_TIMEOUT)
         self.set_timeout(timeout)
         self._input = self._socket.makefile("rb")
 
@@ -179,15 +175,6 @@ class BlockingClient:
     def set_timeout(self, seconds: float | None) -> None:
         self._socket.settimeout(seconds)
 
-    def _start_tls(self, tls: TlsOptions, name: str) -> None:
-        try:
-            with self._socket as plain:
-                self._socket = tls.context.wrap_socket(plain, server_hostname=name)
-        except (OSError, ValueError) as problem:
-            raise ConnectionLostError(
-                f"TLS with {self.address} failed {describe_failure(problem)}"
-            ) from problem
-
     def _fail(self, problem: BaseException) -> NoReturn:
         """Close and raise, even on an interrupt. A late reply would be taken for that of the next command."""
         self.close()
@@ -236,14 +223,39 @@ def encode_command(command: Command) -> bytes:
     return b"".join(parts)
 
 
+def _open_tls(address: Address, timeout: float, tls: TlsOptions) -> socket.socket:
+    def open_as(name: str) -> socket.socket:
+        try:
+            with _open(address, timeout) as plain:
+                return tls.context.wrap_socket(plain, server_hostname=name)
+        except (OSError, ValueError) as problem:
+            raise tls.failure(str(address), problem) from problem
+
+    *earlier, last = tls.names_for(address.host)
+    for name in earlier:
+        with suppress(CertificateError):
+            return open_as(name)
+    return open_as(last)
+
+
 def _open(address: Address | str, timeout: float) -> socket.socket:
-    if isinstance(address, Address):
+    try:
+        return _open_socket(address, timeout)
+    except (OSError, UnicodeError) as problem:
+        reason = getattr(problem, "strerror", None) or problem
+        raise ConnectionLostError(
+            f"cannot connect to {address} ({reason}); is the server running?"
+        ) from problem
+
+
+def _open_socket(address: Address | str, timeout: float) -> socket.socket:
+    if isinstance(address, Address) and not address.is_socket:
         sock = socket.create_connection((address.host, address.port), timeout)
         sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         return sock
     sock = socket.socket(socket.AF_UNIX)
     try:
-        sock.connect(address)
+        sock.connect(str(address))
     except OSError:
         sock.close()
         raise

@@ -5,18 +5,18 @@ from __future__ import annotations
 import os
 import socket
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
-from contextlib import asynccontextmanager
-from dataclasses import dataclass
+from contextlib import asynccontextmanager, suppress
+from dataclasses import dataclass, field
 
 import hiredis
 import trio
 
 from shoal.cli.errors import CliError, ConnectionLostError, ReplyError
-from shoal.cli.network.addresses import Address
+from shoal.cli.network.addresses import LOCAL_HOST, Address
 from shoal.cli.network.blocking import encode_command
 from shoal.cli.network.command_table import CommandTable
 from shoal.cli.network.replies import Limits, MalformedReplyError, Reply, ReplyParser
-from shoal.cli.network.tls import TlsOptions, describe_failure
+from shoal.cli.network.tls import CertificateError, TlsOptions
 from shoal.cli.tasks import for_each
 from shoal.support.error_texts import KnownError
 from shoal.support.releases import TOOL_NAME
@@ -33,15 +33,28 @@ _LARGE_REPLIES = Limits(bulk=4 << 30, total=5 << 30, elements=1 << 30)
 
 @dataclass(frozen=True, slots=True)
 class Credentials:
-    """The login for all nodes. Without a password, no AUTH is sent."""
+    """How to connect to all nodes of one server or cluster. Without a password, no AUTH is sent."""
 
     user: str | None = None
-    password: str | None = None
-    options: str = "-a (and --user)"
-    """The command-line options that set these credentials, for error messages."""
+    password: str | None = field(default=None, repr=False)
     tls: TlsOptions | None = None
     on_connect: Callable[[trio.socket.SocketType], None] | None = None
     """Sees each connection before its first byte."""
+    may_be_user: bool = False
+    """Whether the password is a URL's lone word. A server without a password shows that it is a user."""
+    connect_timeout: float = CONNECT_TIMEOUT
+    side: str = ""
+    """What messages call the server if the command has two, such as "the source"."""
+    prefix: str = "--"
+    """How the command-line options for this server begin."""
+
+    @property
+    def options(self) -> str:
+        """The command-line options that set the login."""
+        return "-a (and --user)" if self.prefix == "--" else f"{self.prefix}pass (and {self.prefix}user)"
+
+    def name(self, address: Address) -> str:
+        return f"{self.side} {address}".lstrip()
 
 
 class Client:
@@ -61,15 +74,14 @@ class Client:
     @property
     def peer_ip(self) -> str:
         """The IP address that this connection was made to."""
-        return str(self._tcp_stream.socket.getpeername()[0])
+        return LOCAL_HOST if self.address.is_socket else str(self._tcp_stream.socket.getpeername()[0])
 
     def accept_large_replies(self) -> None:
         """Raise the limits on the size of a reply, for a connection that carries the users' values."""
         self._parser.limits = _LARGE_REPLIES
 
-    async def start_tls(self, tls: TlsOptions, timeout: float) -> None:
-        """Encrypt the connection before its first command. Raises CliError."""
-        name = tls.sni or self.address.host
+    async def start_tls(self, tls: TlsOptions, name: str, timeout: float) -> None:
+        """Encrypt the connection before its first command, and verify the server against `name`."""
         try:
             # `https_compatible` accepts an EOF without `close_notify`. Replies carry their own lengths.
             self._stream = trio.SSLStream(
@@ -78,11 +90,7 @@ class Client:
             with trio.fail_after(timeout):
                 await self._stream.do_handshake()
         except ValueError:
-            raise CliError(f"{name!r} is not a host name; check --sni") from None
-        except (trio.BrokenResourceError, trio.TooSlowError) as problem:
-            raise ConnectionLostError(
-                f"TLS with {self.address} failed {describe_failure(problem)}"
-            ) from problem
+            raise CliError(f"{name!r} is not a host name; check {tls.prefix}sni") from None
 
     async def call(self, *command: Argument, timeout: float = CALL_TIMEOUT) -> Reply:
         """Send one command and return its reply. Raises ReplyError or ConnectionLostError."""
@@ -152,25 +160,29 @@ def _encode(commands: Pipeline) -> bytes:
         return b"".join(map(encode_command, commands))
 
 
-async def connect(address: Address, credentials: Credentials, *, timeout: float = CONNECT_TIMEOUT) -> Client:
+async def connect(address: Address, credentials: Credentials, *, timeout: float | None = None) -> Client:
     """Connect and authenticate. Raises ConnectionLostError or ReplyError with advice for the user."""
-    try:
-        with trio.fail_after(timeout):
-            stream = await trio.open_tcp_stream(address.host, address.port)
-    except (socket.gaierror, UnicodeError) as problem:
-        reason = problem.strerror if isinstance(problem, socket.gaierror) else "not a host name"
-        raise ConnectionLostError(f"cannot find {address.host} ({reason}); check the name") from problem
-    except (OSError, trio.TooSlowError) as problem:
-        reason = "no answer in time" if isinstance(problem, trio.TooSlowError) else _reason(problem)
-        raise ConnectionLostError(
-            f"cannot connect to {address} ({reason}); is the server running?"
-        ) from problem
+    timeout = timeout or credentials.connect_timeout
+    *earlier, last = credentials.tls.names_for(address.host) if credentials.tls else [""]
+    for name in earlier:
+        with suppress(CertificateError):
+            return await _connect(address, credentials, name, timeout)
+    return await _connect(address, credentials, last, timeout)
+
+
+async def _connect(address: Address, credentials: Credentials, tls_name: str, timeout: float) -> Client:
+    stream = await _open_stream(address, credentials.name(address), timeout)
     if credentials.on_connect is not None:
         credentials.on_connect(stream.socket)
     connection = Client(address, stream)
+    if credentials.connect_timeout < CONNECT_TIMEOUT:  # as in redis-py, a short one is only for TCP
+        timeout = CONNECT_TIMEOUT
     try:
         if credentials.tls is not None:
-            await connection.start_tls(credentials.tls, timeout)
+            try:
+                await connection.start_tls(credentials.tls, tls_name, timeout)
+            except (trio.BrokenResourceError, trio.TooSlowError) as problem:
+                raise credentials.tls.failure(credentials.name(address), problem) from problem
         await authenticate(connection, credentials, timeout)
         # Unlike CLIENT SETNAME, this needs no permission. The error of a server without HELLO does no harm.
         await connection.call_many([("HELLO", 2, "SETNAME", TOOL_NAME)], timeout=timeout)
@@ -178,6 +190,23 @@ async def connect(address: Address, credentials: Credentials, *, timeout: float 
         await trio.aclose_forcefully(stream)
         raise
     return connection
+
+
+async def _open_stream(address: Address, server: str, timeout: float) -> trio.SocketStream:
+    try:
+        with trio.fail_after(timeout):
+            if address.is_socket:
+                return await trio.open_unix_socket(address.host)
+            return await trio.open_tcp_stream(address.host, address.port)
+    except (socket.gaierror, UnicodeError) as problem:
+        reason = problem.strerror if isinstance(problem, socket.gaierror) else "not a host name"
+        host = server.removesuffix(str(address)) + address.host
+        raise ConnectionLostError(f"cannot find {host} ({reason}); check the name") from problem
+    except (OSError, trio.TooSlowError) as problem:
+        reason = "no answer in time" if isinstance(problem, trio.TooSlowError) else _reason(problem)
+        raise ConnectionLostError(
+            f"cannot connect to {server} ({reason}); is the server running?"
+        ) from problem
 
 
 @asynccontextmanager
@@ -200,7 +229,11 @@ async def resolve(host: str) -> set[str]:
 
 
 async def authenticate(connection: Client, credentials: Credentials, timeout: float = CALL_TIMEOUT) -> None:
-    """Send AUTH, or PING without a password, and turn a refusal into advice for the user."""
+    """Send AUTH, or PING without a password, and turn a refusal into advice for the user.
+
+    Any other error to PING, such as LOADING or MISCONF, shows that the server is up.
+    """
+    server = credentials.name(connection.address)
     command: Command = ("PING",)
     if credentials.password is not None:
         user = [credentials.user] if credentials.user is not None else []
@@ -209,27 +242,28 @@ async def authenticate(connection: Client, credentials: Credentials, timeout: fl
         await connection.call(*command, timeout=timeout)
     except ConnectionLostError as error:
         if credentials.tls is not None:  # in TLS 1.3, a server rejects a certificate after the handshake
-            raise ConnectionLostError(
-                f"TLS with {connection.address} failed {describe_failure(error)}"
-            ) from error
-        if isinstance(error.__context__, trio.TooSlowError):
-            raise
-        raise ConnectionLostError(
-            f"{error}; the server may still be starting, or if the port uses TLS, add --tls"
-        ) from error
+            raise credentials.tls.failure(server, error) from error
+        text = str(error).replace(str(connection.address), server, 1)
+        if not isinstance(error.__context__, trio.TooSlowError):
+            text += (
+                f"; the server may still be starting, or if the port uses TLS, add {credentials.prefix}tls"
+            )
+        raise ConnectionLostError(text) from error
     except ReplyError as error:
         if error.code == "NOAUTH":
-            raise ReplyError(f"{connection.address} wants a password: add {credentials.options}") from error
+            raise ReplyError(f"{server} wants a password: add {credentials.options}") from error
+        if error.code == "DENIED" or KnownError.TOO_MANY_CLIENTS.matches(error):
+            raise ReplyError(f"{error} (on {server})") from error
         if KnownError.NO_PASSWORD_SET.matches(error):
+            if credentials.may_be_user:
+                return
+            variable = ", and REDISCLI_AUTH" if credentials.prefix == "--" else ""
             raise ReplyError(
-                f"{connection.address} has no password: leave out {credentials.options}, and REDISCLI_AUTH"
+                f"{server} has no password: leave out {credentials.options}{variable}"
             ) from error
-        if command[0] == "AUTH" and error.code != "DENIED":
-            raise ReplyError(
-                f"{connection.address} refused the login: {error} Check {credentials.options}."
-            ) from error
-        if error.code not in {"LOADING", "NOPERM", "MASTERDOWN"}:
-            raise
+        if command[0] == "AUTH":
+            reason = str(error).partition(", with args")[0]  # a server without AUTH repeats the password
+            raise ReplyError(f"{server} refused the login: {reason} Check {credentials.options}.") from None
 
 
 def _reason(problem: BaseException) -> str:

@@ -9,7 +9,8 @@ from itertools import pairwise
 from pathlib import Path
 
 from shoal.cli.console.output import escape
-from shoal.cli.console.terminal import ask_password, print_stderr
+from shoal.cli.console.passwords import PasswordFilter
+from shoal.cli.console.terminal import print_stderr
 from shoal.cli.errors import CliError, ConnectionLostError, ReplyError
 from shoal.cli.local.current_run import run_folder
 from shoal.cli.local.membership import read_membership, seed_addresses
@@ -17,6 +18,7 @@ from shoal.cli.local.ports import plain_port
 from shoal.cli.local.selection import select_to_connect
 from shoal.cli.local.state import LocalCluster, load_state
 from shoal.cli.local.target import apply_target_seeds
+from shoal.cli.logins import choose_login, url_of
 from shoal.cli.network.addresses import DEFAULT_PORT, LOCAL_HOST, Address, is_ip
 from shoal.cli.network.blocking import BlockingClient, Command, Frame
 from shoal.cli.shell.notes import Notes, is_miss, is_per_node
@@ -58,7 +60,7 @@ class Session:
         """None until the server has told."""
         self._follows: bool = options.follow or not self._names_node
         self._tls = choose_tls(options)
-        self._timeout: float | None = options.timeout
+        self._timeout: float | None = options.timeout or url_of(options).parameters.connect_timeout
         self._client: BlockingClient | None = None
         self._database: int = options.database or 0
         self._has_chosen_database = options.database is not None
@@ -66,11 +68,9 @@ class Session:
         self.uses_plain_port = False
         self._is_in_transaction = False
         self._handshake: dict[bytes, Command] = {}
-        password = ask_password("") if options.askpass else options.password
+        user, password, _ = choose_login(options)
         if password:
-            self._handshake[b"AUTH"] = (
-                ("AUTH", options.user, password) if options.user else ("AUTH", password)
-            )
+            self._handshake[b"AUTH"] = ("AUTH", user, password) if user else ("AUTH", password)
         if options.resp3:
             self._handshake[b"HELLO"] = ("HELLO", 3)
 
@@ -243,7 +243,7 @@ class Session:
         for name, command in sorted(self._handshake.items()):
             client.send(command)
             if (reply := client.receive()).is_error:  # as in redis-cli, the command still runs
-                print_stderr(f"{name.decode()} failed: {escape(reply.text)}")
+                print_stderr(f"{name.decode()} failed: {escape(PasswordFilter().hide(reply.text))}")
         return client
 
     def _plain_address(self, node: Address | str) -> Address | None:

@@ -18,7 +18,7 @@ from shoal.cli.errors import (
     UnavailableError,
 )
 from shoal.cli.network.addresses import Address, is_ip
-from shoal.cli.network.client import CONNECT_TIMEOUT, Client, Credentials, Links, connect, resolve
+from shoal.cli.network.client import Client, Credentials, Links, connect, resolve
 from shoal.cli.network.replies import Reply
 from shoal.cli.tasks import for_each
 from shoal.cli.topology.endpoints import Endpoints, EndpointType, parse_endpoint_type
@@ -262,7 +262,7 @@ class Cluster:
     async def _read_at(self, node_id: str, address: Address) -> LiveNode:
         """Read a node, connecting if necessary. Raises TopologyError if another node answers."""
         if node_id not in self._connections:
-            timeout = _SILENT_NODE_TIMEOUT if node_id in self._silent else CONNECT_TIMEOUT
+            timeout = _SILENT_NODE_TIMEOUT if node_id in self._silent else None
             self._connections[node_id] = await connect(address, self.credentials, timeout=timeout)
         node = await read_node(self._connections[node_id])
         if node.id != node_id:

@@ -13,10 +13,11 @@ from shoal.cli.errors import CliError
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Credentials, connected
 from shoal.cli.network.tls import TlsOptions
-from tests.certificates import Authority, openssl, tls_nodes
+from tests.certificates import TLS_CLUSTER, Authority, openssl, tls_nodes
 from tests.patience import DEADLINE_SECONDS
 from tests.peers import REDIS7_CLI, needs
 from tests.ports import HOST, free_ports
+from tests.processes.launcher import SHOAL
 from tests.processes.local_cluster import shoal
 from tests.processes.nodes import running_node
 
@@ -108,3 +109,43 @@ def test_a_folder_named_tls_that_the_tool_did_not_create_is_never_deleted(tmp_pa
     shoal("down", "--delete", "--dir", tmp_path)
     assert key.exists()
     assert f"{key.parent} already exists" in done.stderr
+
+
+def test_each_side_has_its_own_tls_options_and_its_own_advice(tmp_path):
+    authority = Authority(tmp_path / "tls")
+    with (
+        tls_nodes(tmp_path, authority, "--tls-auth-clients", "no") as (secure,),
+        running_node(tmp_path / "plain") as plain,
+    ):
+        secure.ask("SET", "key", "value")
+        url = f"rediss://{secure.address}"
+        copy = ("import", plain.address, "--copy", "--from")
+        refusal = shoal(*copy, url).stderr
+        assert f"TLS with the source {secure.address} failed" in refusal and "--from-insecure" in refusal
+        assert "of the source begin with --from-" in shoal(*copy, url, "--insecure").stderr
+        output(*copy, f"{url}?ssl_cert_reqs=none")
+        output(*copy, secure.address, "--from-cacert", authority.ca)
+        output("compare", plain.address, url, "--b-insecure")
+        assert "--b-no-tls" in shoal("compare", url, plain.address, "--insecure").stderr
+        assert "TLS with side B" in shoal("compare", f"{url}/0?ssl_cert_reqs=none", f"{url}/1").stderr
+        named = f"{url}?ssl_ca_certs={authority.ca}&ssl_check_hostname=true"
+        assert "Hostname mismatch" in shoal("info", named, "--sni", "any.name").stderr
+
+
+def test_nodes_that_are_listed_by_ip_address_are_verified_against_the_seeds_name(tmp_path, monkeypatch):
+    authority = Authority(tmp_path / "tls")
+    authority.cert, authority.key = authority.issue("endpoint", names=["localhost"])
+    monkeypatch.setenv("SSL_CERT_FILE", authority.ca)  # the system trusts it, so names are checked
+    directives = (*TLS_CLUSTER, "--tls-auth-clients", "no")
+    monkeypatch.setattr(Authority, "client", lambda _: TlsOptions(cacert=authority.ca).context)
+    cluster = tls_nodes(tmp_path, authority, *directives, commands=[SHOAL] * 3)
+    with cluster as nodes, running_node(tmp_path / "to") as to:
+        first = nodes[0]
+        output("create", *(node.address for node in nodes), "--yes", *authority.options)
+        url = f"rediss://localhost:{first.port}"
+        for key in ("a", "b"):  # on two shards
+            output("cli", "-c", "-u", url, "SET", key, "value")
+        output("check", url)
+        output("import", to.address, "--from", url, "--copy")
+        assert to.ask("DBSIZE") == 2
+        assert "with --sni" in shoal("check", f"rediss://{first.address}").stderr

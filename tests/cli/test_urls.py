@@ -15,6 +15,7 @@ from shoal.cli.main import main
 from shoal.cli.migration.progress import PlainProgress
 from shoal.cli.network.addresses import Address
 from shoal.cli.running import parse_arguments
+from shoal.cli.tls_choice import choose_tls
 from tests.cli.conftest import HOST, shoal, shoal_process
 from tests.cli.local.single_shard import succeeds
 from tests.cli.mock_server import mock_server, nodes_reply
@@ -194,7 +195,8 @@ def test_each_declaration_gets_the_whole_url_and_has_decided_about_its_database(
     for name, line in lines.items():
         words = line.replace("URL", f"rediss://ada:pw@{HOST}:6379/0?ssl_ca_certs=/a%20b").split()
         options = parse_arguments(parser, [name, *words])
-        assert (options.database, options.user, options.password, options.cacert) == (0, "ada", "pw", "/a b")
+        assert (options.database, options.user, options.password) == (0, "ada", "pw")
+        assert choose_tls(options).cacert == "/a b"
         assert name == "cli" or options.declaration.reads_database == (name in FOR_ONE_DATABASE), name
 
 

@@ -49,6 +49,9 @@ class KnownError(Enum):
     MODULE_CANNOT_COPY = r"not supported for this module key"
     IMPORT_OUT_OF_MEMORY = r"\(OOM\)"
 
+    # OpenSSL says this.
+    BAD_CERTIFICATE = r"certificate verify failed"
+
     # Only Redis sends this.
     SLOT_IN_ATOMIC_MIGRATION = r"in an active atomic slot migration|pending trim job for slot"
     """SETSLOT names a slot whose keys an atomic migration is moving or deleting."""
