@@ -9,7 +9,8 @@
 - `peer_task_driver.py` runs atomic slot migrations, shard queries and the shared state.
 - `link_reserve.py` keeps file descriptors for the links of a growing cluster.
 - `apply_config.py` applies the directives that need a socket, a file or the process.
-- `shutdown.py` handles SHUTDOWN and signals. `host.py` answers the server's questions about the process.
+- `shutdown.py` handles SHUTDOWN and signals, and `drain.py` has what they wait for.
+- `host.py` answers the server's questions about the process.
 - `system.py` has the clocks, tasks and outbound connections, so that the simulator can pass in its own.
 - `network/`, `disk/` and `process/` hold the sockets, the files and the process-wide services.
 

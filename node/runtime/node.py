@@ -146,7 +146,7 @@ class NodeRuntime:
         """Saves a dataset to a file of its own before it is deleted, if it may be the last copy."""
         self._disk_monitor = DiskMonitor(server, append_only.directory.disk, self._start_task)
         self.shutdown = ShutdownSequence(
-            server, log, self.snapshots, self.aof_appender.finish, self.stop, self._start_task
+            server, log, self.snapshots, self.aof_appender, self.stop, self._start_task
         )
         self.oom_score = OomScore(server.config, log)
         self.exit_status = 0
@@ -355,10 +355,8 @@ class NodeRuntime:
                 self._start_writing(self.snapshots.begin_for(waiting), None)
             case CancelSnapshot():
                 self.snapshots.abort()
-                self.shutdown.restart_final_save()  # the aborted save may have been a shutdown's
             case ReplaceSnapshot(is_flushed):
                 self.snapshots.replace(is_flushed=is_flushed)
-                self.shutdown.restart_final_save()
             case KeepDataset():
                 self.kept_copies.begin(effect)
             case SaveForReplicas() | AbortSnapshot() | ReadSnapshot() | CloseSnapshot():

@@ -156,6 +156,8 @@ class Dispatcher:
             error = emulation.lookup_error(Attempt(session, argv), is_known=is_known) or error
         if entry is not None and error.text != nacks.HELD:  # the proxy sends a held command again
             entry.rejected_calls += 1
+        if entry is not None and entry.spec.name == "REPLCONF":
+            self._context.note_replconf(session, argv[1:])
         if (interceptor := self._context.gates.interceptor) is not None:
             interceptor.refused(session, entry, argv, error.text)
         if (nack := nacks.refuse(self._context, session, error)) is not error:

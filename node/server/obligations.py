@@ -4,16 +4,16 @@ How it arises: a node acknowledges work before all of it is done. Replicas and t
 and MIGRATE deletes a key only after the target has stored it.
 Why it matters: a shutdown or a manual failover that falls in between loses writes, or leaves a key on two
 nodes. A client that deletes such a key then finds the other copy. Nothing has failed in either case.
-The rule: both settle these obligations in this order. A manual failover needs only those of MIGRATE: its
-successor catches up by itself, and the old primary keeps running.
+The rule: a shutdown settles all of these obligations, in the order of `node/runtime/drain.py`. A manual
+failover needs only those of MIGRATE: its successor catches up by itself, and the old primary keeps running.
 
 | Owed to | What | Why the wait ends |
 |---|---|---|
 | The clients of the proxy | The replies to forwarded writes, such as popped jobs | The wait has a limit |
 | The target of a MIGRATE | The deletion of the keys that it has stored | MIGRATE has a timeout |
-| The source of a MIGRATE | The reply for the keys that are stored here | The wait for replicas has one |
-| The replicas | All writes, also if that takes a full sync | `shutdown-timeout` |
 | The disk | An AOF with the whole dataset, if it is enabled | Its first rewrite succeeds or fails |
+| The replicas | All writes, also if that takes a full sync | `shutdown-timeout` |
+| The source of a MIGRATE | The reply for the keys that are stored here | The wait for replicas has one |
 | The cluster | A nodes.conf with the result of each open election | After two seconds, it saves the doubt |
 
 Writes are paused after the second row, because the pause freezes the replication stream. Until then only new
@@ -34,6 +34,9 @@ from shoal.node.server.replication.replication import Replication
 from shoal.node.server.state.context import ServerContext
 from shoal.node.server.state.disk_watch import NO_RESPONSE
 from shoal.node.server.writes.replica import Replica
+
+PROXY_WAIT_MS = 3000
+"""A forwarded write takes a round trip, unless its primary hangs."""
 
 
 class Obligations:
@@ -103,15 +106,17 @@ class Obligations:
     def _awaits_connection(self) -> bool:
         """Whether a replica runs but has yet to connect, as after a restart or a failover.
 
-        Some servers do not give their node ID, so the replicas are only counted.
+        One whose last attempt was refused would be refused again. Some servers do not give their node ID, so
+        the replicas are only counted.
         """
         cluster = self._context.cluster
         if cluster is None or not self._gates.is_primary:
             return False
         if cluster.view.refuses_psync or self._gates.durability_problem:
             return False  # it may have newer data than ours
-        running = sum(node.is_working for node in cluster.view.myself.replicas)
-        return running > len(self.replicas())
+        attempts = self._context.sync_attempts
+        running = [node for node in cluster.view.myself.replicas if node.is_working]
+        return sum(not attempts.was_refused(node) for node in running) > len(self.replicas())
 
     # --- to the cluster ----------------------------------------------------------------------------
 

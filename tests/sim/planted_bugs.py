@@ -23,11 +23,11 @@ from shoal.cluster.state.view import ClusterView
 from shoal.cluster.voters import reconfiguration, selection
 from shoal.node.replication.ancestry import UNMEASURED
 from shoal.node.replication.history import History
+from shoal.node.runtime import drain
 from shoal.node.runtime.disk.aof_appender import AofAppender
 from shoal.node.runtime.disk.boot_note import BootNote
 from shoal.node.runtime.disk.nodes_file import NodesFile
 from shoal.node.runtime.network.reactor import Reactor
-from shoal.node.runtime.shutdown import ShutdownSequence
 from shoal.node.server import gate_checks
 from shoal.node.server.cluster.import_replies import ImportReplies
 from shoal.node.server.cluster.migration.exporter import Exporter
@@ -300,7 +300,7 @@ def skip_the_fsync_of_the_aof(patch: MonkeyPatch) -> None:
 
 @bug("without a saved write", fault="shutdown", appendonly=False)
 def skip_the_final_snapshot(patch: MonkeyPatch) -> None:
-    patch.setattr(ShutdownSequence, "_should_save", lambda sequence, request: False)
+    patch.setattr(drain, "should_save", lambda server, request: False)
 
 
 # Replication

@@ -2,6 +2,7 @@
 
 - SAVE and BGSAVE: `rdb_saver.py` starts a `snapshot_file.py`, which passes the slices of a `SnapshotEncoder`
   to the process in `file_writer.py`. `disk_sync_io.py` reads the result for replicas.
+- The save of a shutdown: `final_snapshot.py`.
 - What a replica saves before it copies unrelated data: `kept_copies.py`.
 - The AOF: `aof.py` controls `aof_appender.py`, `aof_rewrite.py` and `aof_directory.py`.
 - Startup and DEBUG RELOAD: `loading.py`, with `aof_loader.py`.

@@ -87,8 +87,7 @@ class RdbSaver:
         server.statistics.last_writer_start_us = writer.start_us
         self.log.notice(f"Background saving started by {describe(writer)}")
         self._log_portability()
-        if not is_last:
-            self._tell_cluster()
+        self._tell_cluster()
         return self._running
 
     def begin_for(self, waiting: Session) -> SnapshotFile | None:
@@ -153,6 +152,7 @@ class RdbSaver:
     def abort(self) -> None:
         """Abort the background save, if there is one."""
         if self._running is not None:
+            self._running.is_aborted = True
             self._running.abandon()
             self._running = None
             self.server.rdb.in_progress_since = None

@@ -38,6 +38,8 @@ class SnapshotFile:
         self._disk = disk
         self._has_started = False
         self._is_abandoned = False
+        self.is_aborted = False
+        """Whether its owner has ended it on purpose, which is no failure."""
         self._syncs_incrementally = incremental_fsync
         self._unsent: deque[bytes] = deque()
         """The slice that the writer has yet to get, in parts. After a stall, it has all keys that changed."""

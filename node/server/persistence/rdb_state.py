@@ -64,8 +64,6 @@ class RdbState:
     """`Keyspace.changes` at the start of the last successful save."""
     is_older_than_load: bool = False
     """Whether the dataset was loaded from the AOF after the last save. That load counts as no change."""
-    has_final_snapshot: bool = False
-    """Whether the snapshot of a shutdown is saved."""
 
     @property
     def can_snapshot(self) -> bool:
@@ -79,8 +77,6 @@ class RdbState:
     @property
     def has_current_snapshot(self) -> bool:
         """Whether the saved snapshot has all writes."""
-        if self.has_final_snapshot:
-            return True
         return self.changes_saved == self._context.keyspace.changes and not self.is_older_than_load
 
     def begin_loading(self, total_bytes: int = 0) -> None:

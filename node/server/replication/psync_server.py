@@ -118,7 +118,16 @@ class PsyncServer:
                 self._positions.compare_with(node.id, replica.ancestry, replid, offset)
 
     def _check_can_serve(self, replica: Replica) -> None:
-        """Raise CommandError if this replica must not sync from this node now.
+        """Raise CommandError if this replica must not sync from this node now."""
+        try:
+            self._check_is_ready_for(replica)
+        except CommandError:
+            self._context.sync_attempts.forget(replica.session)  # these refusals usually pass
+            raise
+        self._check_is_compatible(replica)
+
+    def _check_is_ready_for(self, replica: Replica) -> None:
+        """Raise CommandError if this node is not the replica's primary, or cannot be sure of that yet.
 
         The five checks after the first protect what may be the last copy of a shard's data. A full sync would
         replace it if this node has inherited the address of the replica's primary, was reset or moved to
@@ -142,7 +151,11 @@ class PsyncServer:
             raise CommandError("NOMASTERLINK Can't SYNC while I hold no data and a replica may take over")
         if cluster is not None and cluster.durable_state is not None:
             self._check_term(replica, cluster.durable_state.leading)
-        if expected and replica.cluster_databases < (databases := self._context.config.cluster_databases):
+
+    def _check_is_compatible(self, replica: Replica) -> None:
+        """Raise CommandError if the replica lacks a directive or a capability, or we lack our own link."""
+        databases = self._context.config.cluster_databases
+        if replica.expected_primary and replica.cluster_databases < databases:
             # Its SELECT would fail, and the following writes would go to another database.
             raise CommandError(f"NOMASTERLINK Can't SYNC: the replica needs cluster-databases {databases}")
         if self._would_mix_databases(replica):
@@ -232,6 +245,7 @@ class PsyncServer:
             keyspace.restores_as_commands = True
         self._disconnect_earlier_links(replica)
         self._stream.attached.append(replica)
+        self._context.sync_attempts.forget(replica.session)
 
     def _disconnect_earlier_links(self, replica: Replica) -> None:
         """Close other connections of the same cluster node.

@@ -10,7 +10,7 @@ from shoal.cli.repair.slot_repair import Repairer
 from shoal.cluster.failover import election, manual_failover
 from shoal.cluster.health import clean_stops, cluster_state
 from shoal.cluster.membership import gossip
-from shoal.node.runtime.shutdown import ShutdownSequence
+from shoal.node.runtime import drain
 from shoal.node.server.obligations import Obligations
 from tests.sim.bugs import Plant, bug
 from tests.sim.planned.stalls import StalledTrial
@@ -24,7 +24,7 @@ def planned_bug(violation: str, *only: str, first_seed: int = 0) -> Callable[[Pl
 
 @planned_bug("^(lost write|undone)", "restart_cluster")
 def exit_without_a_snapshot(patch: MonkeyPatch) -> None:
-    patch.setattr(ShutdownSequence, "_should_save", lambda shutdown, request: False)
+    patch.setattr(drain, "should_save", lambda server, request: False)
 
 
 @planned_bug("^(lost write|undone)", "stop_primary", "stopped_replica", first_seed=1)

@@ -29,8 +29,9 @@ def node(tmp_path: Path, runtime: Mock) -> AofNode:
     """A node with an AOF and without save points."""
     node = AofNode(tmp_path)
     node.start()
+    runtime.snapshots.server = node.server
     node.node.shutdown = ShutdownSequence(
-        node.server, node.node.log, runtime.snapshots, runtime.sync_aof, runtime.stop, runtime.start
+        node.server, node.node.log, runtime.snapshots, runtime.aof, runtime.stop, runtime.start
     )
     return node
 
@@ -47,7 +48,7 @@ def test_only_nosave_revokes_the_save_of_a_waiting_shutdown(
     monkeypatch.setattr(Obligations, "owes_replicas", True)
     send_from_another_client(node, b"SHUTDOWN SAVE")
     node.run("SHUTDOWN", *options)
-    assert runtime.snapshots.begin.called == saves
+    assert runtime.stop.called != saves
 
 
 def test_an_abort_that_comes_too_late_resumes_no_writes(node: AofNode, runtime: Mock) -> None:
@@ -85,7 +86,7 @@ async def shuts_down_after(folder: Path, *commands: bytes) -> bool:
         for command in commands:
             send_from_another_client(node, command)
         node.node.perform_effects()
-    return node.node.reactor.stop.called and node.server.rdb.has_final_snapshot
+    return node.node.reactor.stop.called and (folder / "dump.rdb").exists()
 
 
 async def test_an_aborted_shutdown_does_not_fail_the_next(tmp_path: Path) -> None:
@@ -104,7 +105,8 @@ async def test_cancelling_an_earlier_save_does_not_fail_a_shutdown(tmp_path: Pat
         node.run("BGSAVE")
         send_from_another_client(node, b"SHUTDOWN SAVE")
         assert node.run("BGSAVE", "CANCEL") == "Background saving cancelled"
-    assert node.server.rdb.has_final_snapshot
+    assert node.node.reactor.stop.called
+    assert node.server.rdb.saves == 1
 
 
 def receive_part_of_a_full_sync(node: AofNode) -> None:
@@ -138,5 +140,5 @@ async def test_a_full_sync_with_swapdb_does_not_prevent_the_final_snapshot(
         monkeypatch.setattr(Obligations, "owes_proxy_replies", False)
         node.node.shutdown.tick()
     assert node.node.reactor.stop.called
-    assert node.server.rdb.has_final_snapshot
+    assert node.server.rdb.has_current_snapshot
     assert b"unsaved" in (tmp_path / "dump.rdb").read_bytes()

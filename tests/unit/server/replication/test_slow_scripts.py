@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -191,7 +192,7 @@ def test_a_shutdown_signal_waits_for_a_running_script_before_saving(
     log, begun = Log("", "nothing"), []
     snapshots = RdbSaver(world.server, log, Disk())
     shutdown = ShutdownSequence(
-        world.server, log, snapshots, sync_aof=lambda: None, stop=lambda: None, start=begun.append
+        world.server, log, snapshots, aof=Mock(), stop=lambda: None, start=begun.append
     )
     speed_up_clock(world.server)
     client = world.client()

@@ -1,0 +1,302 @@
+"""The drain before an exit: a list of waits, which is checked from the top until none is left.
+
+How it arises: a supervisor kills a node that takes too long to stop, and a peer can delay it at will.
+Why it matters: the writes since the last snapshot are only in memory.
+The rule: first complete the node's own files, and only then wait for other nodes. A few waits must precede
+the pause of writes, and so the final snapshot. If they last, the snapshot is saved meanwhile, and again
+afterwards only if it is outdated.
+
+`node/server/obligations.py` explains what each wait protects. `shutdown-timeout` and NOW limit only the wait
+for replicas. Redis would finish a running MIGRATE too, because it blocks in it. NOW together with FORCE
+abandons that and the proxy's replies.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import TYPE_CHECKING
+
+from shoal.cluster.events import AboutToStop
+from shoal.node.runtime.disk.final_snapshot import FinalSnapshot, SaveState
+from shoal.node.server.commands.handover import begin_handover, owns_slots
+from shoal.node.server.obligations import PROXY_WAIT_MS
+from shoal.node.server.persistence.aof_state import AofMode
+from shoal.node.server.state.client_pause import UNTIL_IT_ENDS
+from shoal.node.server.state.effects import Shutdown
+
+if TYPE_CHECKING:
+    from shoal.node.runtime.disk.aof_appender import AofAppender
+    from shoal.node.runtime.disk.rdb_saver import RdbSaver
+    from shoal.node.server.server import Server
+
+FAILED = "ERR Errors trying to SHUTDOWN. Check logs."
+ONLY_COPY = "The AOF lacks acknowledged writes ({fault}), and no healthy node is known to have them."
+ONLY_COPY_ADVICE = "Repair the disk or add a replica. SHUTDOWN FORCE exits without those writes."
+SAVE_EARLY_MS = 500
+"""Healthy peers answer sooner, so that their stop needs only one snapshot."""
+ELECTION_WAIT_MS = 2000
+"""After that, nodes.conf records that a silent candidate may have won."""
+
+
+class CannotExit(Exception):  # noqa: N818
+    """The node must keep running. `reason` is for the log, and `error` for the clients in SHUTDOWN."""
+
+    def __init__(self, reason: str, error: str = FAILED) -> None:
+        super().__init__(reason)
+        self.reason = reason
+        self.error = error
+
+
+def should_save(server: Server, request: Shutdown) -> bool:
+    """Whether to save a final snapshot. A partly loaded dataset must not replace the complete file."""
+    is_wanted = bool(server.config.save) if request.save is None else request.save
+    return is_wanted and not server.loading
+
+
+def waits_for_script(server: Server, request: Shutdown) -> bool:
+    """Whether the shutdown needs a snapshot or a first AOF, which would hold half of a script's writes.
+
+    An endless script needs SCRIPT KILL or SHUTDOWN NOSAVE.
+    """
+    lacks_aof = server.aof.state is AofMode.WAITING and request.save is not False
+    needs_snapshot = should_save(server, request) or (lacks_aof and not server.loading)
+    return needs_snapshot and not server.rdb.can_snapshot
+
+
+def abort_blocking_sync(server: Server) -> None:
+    """Abort a full sync that has put the node into LOADING, as `repl-diskless-load swapdb` does.
+
+    No final snapshot is saved during loading. But the old dataset is whole, and may have unsaved writes.
+    """
+    link = server.replication.primary_link
+    if link is not None and link.incoming is not None and link.incoming.blocks_clients:
+        link.drop("Aborting the full sync because of the shutdown")
+
+
+class Drain:
+    """One attempt to stop. Each `_awaits_*` method does what its wait needs, and returns whether it lasts."""
+
+    def __init__(
+        self, request: Shutdown, server: Server, saver: RdbSaver, snapshot: FinalSnapshot, aof: AofAppender
+    ) -> None:
+        self._request = request
+        self._server = server
+        self._pause = server.pause
+        self._obligations = server.obligations
+        self._log = saver.log
+        self._saver = saver
+        self._snapshot = snapshot
+        self._aof = aof
+        self._began_ms = self._now_ms
+        self._handover = begin_handover(server) if request.failover else None
+        self._proxy_until_ms = 0
+        self._elections_until_ms: int | None = None
+        self._waits_before_pause = (self._awaits_handover, self._awaits_in_flight, self._awaits_script)
+        self._waits_for_files = (self._awaits_aof, self._awaits_snapshot)
+        # Elections come last, because the node votes until then.
+        self._waits_for_peers = (self._awaits_replicas, self._awaits_import_replies, self._awaits_elections)
+
+    def advance(self) -> bool:
+        """Check the waits in their order, and return whether the node may exit. Raises CannotExit."""
+        if not self._pause.shutdown_until_ms:
+            if any(wait() for wait in self._waits_before_pause):
+                self._save_early()
+                return False
+            self._pause_writes()
+        abort_blocking_sync(self._server)  # one may have begun before the pause
+        self._check_replicas()
+        if any(wait() for wait in self._waits_for_files):
+            self._restart_peer_timeouts()
+            return False
+        if any(wait() for wait in self._waits_for_peers):
+            return False
+        self._check_other_copy()
+        return True
+
+    def replace_request(self, request: Shutdown) -> None:
+        """Go on with the options of a later request. Only NOSAVE revokes an earlier SAVE."""
+        if request.save is None and self._request.save:
+            request = replace(request, save=True)
+        if request.now:
+            self._handover = None
+        self._request = request
+
+    def cancel(self) -> None:
+        """End the pause and the final save. A snapshot that is saved already is like any other."""
+        self._snapshot.abort()
+        self._pause.shutdown_is_pending = False
+        self._pause.shutdown_until_ms = 0
+
+    @property
+    def awaits_only_snapshot(self) -> bool:
+        return self._is_done_with_replicas and self._snapshot.state is SaveState.WRITING
+
+    @property
+    def awaits_only_files(self) -> bool:
+        return self.awaits_only_snapshot or (self._is_done_with_replicas and self._obligations.owes_aof)
+
+    @property
+    def _now_ms(self) -> int:
+        return self._server.keyspace.steady_ms
+
+    # --- before the pause --------------------------------------------------------------------------
+
+    def _awaits_handover(self) -> bool:
+        """With FAILOVER, wait until a replica has taken over. The node then shuts down as a replica."""
+        server = self._server
+        if (handover := self._handover) is None:
+            return False
+        if not handover.is_over(server) or self._awaits_script():
+            return True
+        if server.is_primary:
+            self._log.warning(f"Replica {handover.successor.id} did not take over before the shutdown.")
+        self._handover = None
+        return False
+
+    def _awaits_in_flight(self) -> bool:
+        """Wait for the proxy's writes and the keys of MIGRATE, and hold back new ones."""
+        if not self._pause.shutdown_is_pending:
+            self._check_is_safe()
+            self._pause.shutdown_is_pending = True
+            self._proxy_until_ms = self._now_ms + PROXY_WAIT_MS
+            if self._obligations.owes_deletions:
+                self._log.notice("Waiting for MIGRATE to end before shutting down.")
+        if self._request.abandons_migrations:
+            return False
+        awaits_proxy = self._now_ms < self._proxy_until_ms and self._obligations.owes_proxy_replies
+        return awaits_proxy or self._obligations.owes_deletions
+
+    def _awaits_script(self) -> bool:
+        return waits_for_script(self._server, self._request)
+
+    def _check_is_safe(self) -> None:
+        """With SAFE, raise CannotExit if the node still owns slots, unless the request has FORCE too."""
+        if not (self._request.safe and owns_slots(self._server)):
+            return
+        problem = "This primary owns slots, so it is not safe to shut down."
+        if not self._request.force:
+            raise CannotExit(f"{problem} Can't exit.")
+        self._log.warning(f"{problem} Exit anyway.")
+
+    def _save_early(self) -> None:
+        """Save the writes so far, once, if a peer delays the pause and no AOF has them."""
+        server = self._server
+        if self._snapshot.has_begun or self._now_ms < self._began_ms + SAVE_EARLY_MS:
+            return
+        has_unsaved_writes = not (server.config.appendonly or server.rdb.has_current_snapshot)
+        if has_unsaved_writes and server.rdb.can_snapshot and should_save(server, self._request):
+            self._snapshot.begin()
+
+    def _pause_writes(self) -> None:
+        """Freeze the dataset and the replication stream, and start the time for the replicas."""
+        server = self._server
+        request = self._request
+        if server.durable is not None:
+            server.durable.mark_writes()  # ask the replicas to confirm the last writes
+        seconds = 0 if request.now else server.config.shutdown_timeout
+        self._pause.shutdown_until_ms = self._now_ms + seconds * 1000
+        self._snapshot.discard_unless_current()
+        if self._obligations.owes_aof and request.force:
+            self._log.warning("Writing initial AOF. Exit anyway.")
+        elif self._obligations.owes_aof:
+            self._log.notice("Writing the initial AOF before exiting.")
+        if seconds and self._obligations.owes_replicas:
+            self._log.notice(f"Waiting up to {seconds} seconds for replicas before shutting down.")
+
+    # --- the node's own files ----------------------------------------------------------------------
+
+    def _awaits_aof(self) -> bool:
+        """Wait for the first rewrite of the AOF, unless forced."""
+        if self._request.force or not self._obligations.owes_aof:
+            return False
+        if self._snapshot.state is not SaveState.WRITING:
+            self._saver.abort()  # the rewrite would wait for that other save
+        return True
+
+    def _awaits_snapshot(self) -> bool:
+        """Wait until the final snapshot matches the dataset. If it fails, only FORCE exits."""
+        snapshot = self._snapshot
+        is_wanted = should_save(self._server, self._request)
+        if snapshot.state is SaveState.MISSING and is_wanted:
+            snapshot.begin()
+        elif snapshot.state is SaveState.WRITING and self._request.save is False:
+            snapshot.abort()
+        elif snapshot.state is SaveState.WRITING and self._server.context.disk_watch.is_hung:
+            snapshot.abort(SaveState.FAILED)
+        if snapshot.state is SaveState.FAILED and is_wanted and not self._request.force:
+            raise CannotExit("Error trying to save the DB, can't exit.")
+        return snapshot.state is SaveState.WRITING
+
+    # --- other nodes -------------------------------------------------------------------------------
+
+    @property
+    def _is_done_with_replicas(self) -> bool:
+        return self._pause.shutdown_until_ms == UNTIL_IT_ENDS
+
+    def _check_replicas(self) -> None:
+        """End the wait for the replicas once they have caught up, or their time is over.
+
+        They catch up while the files are written. The stream is frozen, so none can fall behind again.
+        """
+        if self._is_done_with_replicas:
+            return
+        has_time = not self._request.now and self._now_ms < self._pause.shutdown_until_ms
+        if not (has_time and self._obligations.owes_replicas):
+            self._pause.shutdown_until_ms = UNTIL_IT_ENDS
+            self._log_replica_lag()
+
+    def _awaits_replicas(self) -> bool:
+        if self._is_done_with_replicas:
+            return False
+        self._aof.write_postponed()  # a kill would lose what a late fsync holds back in memory
+        return True
+
+    def _awaits_import_replies(self) -> bool:
+        """Wait until the sources of MIGRATE have been sent the replies for the keys that are stored here."""
+        return self._obligations.owes_import_replies and not self._request.abandons_migrations
+
+    def _awaits_elections(self) -> bool:
+        """Ask the candidates of any open elections for their results, and wait for those."""
+        cluster = self._server.cluster
+        if self._elections_until_ms is None:
+            self._elections_until_ms = self._now_ms + ELECTION_WAIT_MS
+            if cluster is not None and self._obligations.owes_election_result:
+                cluster.step(AboutToStop(ELECTION_WAIT_MS))
+        return self._now_ms < self._elections_until_ms and self._obligations.owes_election_result
+
+    def _restart_peer_timeouts(self) -> None:
+        """Leave the peers their whole time. A full sync from disk can begin only after the final snapshot."""
+        self._elections_until_ms = None
+        if not self._is_done_with_replicas:
+            self._pause.shutdown_until_ms = self._now_ms + self._server.config.shutdown_timeout * 1000
+
+    def _check_other_copy(self) -> None:
+        """Flush the AOF, and raise CannotExit if acknowledged writes exist only in this node's memory.
+
+        FORCE and NOSAVE accept that loss.
+        """
+        self._aof.finish()
+        fault = self._obligations.why_only_in_memory()
+        if not fault:
+            return
+        problem = ONLY_COPY.format(fault=fault)
+        if not (self._request.force or self._request.save is False):
+            raise CannotExit(
+                f"{problem} Can't exit. {ONLY_COPY_ADVICE}", f"{FAILED} {problem} {ONLY_COPY_ADVICE}"
+            )
+        self._log.warning(f"{problem} Exit anyway.")
+
+    def _log_replica_lag(self) -> None:
+        """Log each replica that lacks writes, and how many are in sync."""
+        replicas = self._obligations.replicas()
+        if not replicas:
+            return
+        behind = self._obligations.replicas_behind()
+        for replica in behind:
+            missing = self._server.replication.history.offset - replica.acked_offset
+            self._log.warning(
+                f"Lagging replica {replica.host}:{replica.port} reported offset {missing} behind master,"
+                f" lag={replica.lag_seconds(self._now_ms)}, state={replica.reported_state}."
+            )
+        in_sync = len(replicas) - len(behind)
+        self._log.notice(f"{in_sync} of {len(replicas)} replicas are in sync when shutting down.")
