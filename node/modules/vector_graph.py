@@ -1,7 +1,7 @@
 """The HNSW graph of a vector set or a VECTOR field. It only proposes candidates, and is never saved.
 
 Its owner keeps the vectors in dense rows, and scans those that the graph lacks. So results are right at any
-time, and a timer can build the graph row by row. Up to `MIN_ROWS`, all rows are scanned.
+time, and a timer can build the graph row by row. Up to `MIN_ROWS`, or without usearch, all rows are scanned.
 
 How it arises: usearch keeps the memory of a removed vector, and reusing its place reads the whole graph.
 The rule: a node is never removed, only marked as dead. Once a third of the nodes are dead, the next new one
@@ -20,11 +20,17 @@ from typing import Any, NamedTuple, TypeAlias
 from weakref import WeakKeyDictionary
 
 import numpy as np
-import usearch
 from numpy.typing import NDArray
-from usearch.index import Index
 
 from shoal.plugin import CommandError, KeyIndex
+
+try:
+    import usearch
+    from usearch.index import Index
+except (ImportError, OSError):  # it is not installed where it has no wheel
+    HAS_USEARCH = False
+else:
+    HAS_USEARCH = True
 
 Rows: TypeAlias = NDArray[Any]
 
@@ -137,7 +143,7 @@ def require_graphs() -> None:
 
     Data from a file or another node must still load, so it is not checked.
     """
-    if not _is_safe(usearch.__version__):
+    if HAS_USEARCH and not _is_safe(usearch.__version__):
         raise CommandError(
             f"ERR usearch {usearch.__version__} would crash the node:"
             f" install 'usearch>={MIN_USEARCH}', and restart the node"
@@ -262,7 +268,9 @@ class Graph:
     @property
     def is_incomplete(self) -> bool:
         """Whether the newest generation lacks rows, or the owner has grown enough to need a first one."""
-        return self._generations[-1].live < self.size if self._generations else self.size > self._min_rows
+        if self._generations:
+            return self._generations[-1].live < self.size
+        return self.size > self._min_rows and HAS_USEARCH
 
     @property
     def linked(self) -> int:

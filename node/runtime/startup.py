@@ -30,7 +30,7 @@ from shoal.node.runtime.network.free_ports import choose_free_ports
 from shoal.node.runtime.network.sockets import ListeningFailed, open_sockets
 from shoal.node.runtime.network.tls.certificates import Certificates
 from shoal.node.runtime.node import NodeRuntime
-from shoal.node.runtime.process import installation, plug_ins, systemd, title, working_directory
+from shoal.node.runtime.process import fallbacks, installation, plug_ins, systemd, title, working_directory
 from shoal.node.runtime.process.clock import unix_ms, unix_us
 from shoal.node.runtime.process.crash_report import CrashReport
 from shoal.node.runtime.process.daemon import DEFAULT_PIDFILE, detach, pidfile
@@ -176,13 +176,15 @@ def _log_start(config: Config, log: Log) -> None:
         log.warning(
             f"Running in pure Python, which is slower, because {reason}. Reinstall Shoal to compile it."
         )
+    if notice := fallbacks.notice():
+        log.notice(notice)
     if "t" in sys.abiflags:
         log.warning(
             "This Python is a free-threaded build. Its garbage collector pauses the node for longer as the"
             " data grows. Use a regular build."
         )
-    if sys.version_info >= (3, 15):
-        log.warning(f"Shoal {__version__} has not been tested with Python 3.15 or later.")
+    if sys.version_info >= (3, 16):
+        log.warning(f"Shoal {__version__} has not been tested with Python 3.16 or later.")
     if config.always_show_logo:
         mode = "cluster" if config.cluster_enabled else "standalone"
         log.notice(f"Running in {mode} mode, Port: {config.port or config.tls_port}, PID: {os.getpid()}")

@@ -5,7 +5,6 @@ from __future__ import annotations
 from types import SimpleNamespace
 
 import pytest
-import Stemmer
 import trio
 
 from shoal.cli.diagnosis.settings import announcing_loopback, loopback_addresses
@@ -16,6 +15,7 @@ from shoal.cli.settings.directives import is_shared, may_show
 from shoal.cli.settings.reading import Settings, read_settings
 from shoal.cli.settings.users import User
 from shoal.cli.topology.views import LiveNode, parse_cluster_nodes
+from shoal.node.modules.search import stemmers
 from shoal.node.server.config.config import DIRECTIVES, Config
 from tests.modules.search.support import Searcher
 
@@ -122,7 +122,7 @@ def test_stemmers_are_compared_once_there_is_an_index(monkeypatch):
     def differences(*releases):
         settings = {}
         for node, release in zip(nodes, releases, strict=True):
-            monkeypatch.setattr(Stemmer, "version", release.strip)
+            monkeypatch.setattr(stemmers, "release", release.strip)
             settings[node.id] = trio.run(
                 read_settings, SimpleNamespace(address=node.address, call_many=call_many)
             )

@@ -6,13 +6,14 @@ import weakref
 
 import numpy as np
 import pytest
-import usearch
 
 from shoal.node.modules import vector_graph
 from shoal.node.modules.vector_graph import MIN_ROWS, Backlog, Graph, Shape
 from shoal.node.resp.writer import encode_command
 from shoal.type_kit.nodes import rest_of
 from tests.modules.search.support import Searcher, blob
+
+usearch = pytest.importorskip("usearch", reason="it has no wheel for the newest Pythons")
 
 
 class Owner:

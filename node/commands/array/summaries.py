@@ -35,8 +35,10 @@ def arop(call: Call, key: bytes, first: bytes, last: bytes, operation: bytes, *o
     runs = read_array(call, key).runs(start, end, is_frozen=True)
     if operation in _COUNTS:
         return run_read(call, _count(runs, Budget(), *operands))
-    from shoal.node.commands.array.arithmetic import reduce_numbers  # it loads numpy
-
+    try:
+        from shoal.node.commands.array.arithmetic import reduce_numbers  # it loads numpy
+    except (ImportError, OSError) as error:
+        raise CommandError(f"ERR cannot load the code of 'arop': {error}") from None
     return run_read(call, reduce_numbers(operation, runs, Budget()))
 
 

@@ -6,9 +6,7 @@ from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, cast
 
-import Stemmer
-
-from shoal.node.modules.search import declarations
+from shoal.node.modules.search import declarations, stemmers
 from shoal.plugin import Call
 
 if TYPE_CHECKING:
@@ -44,7 +42,7 @@ def sections(call: Call) -> Mapping[str, Mapping[str, object]]:
     return {
         "version": {
             "version": f"{version // 10_000}.{version // 100 % 100}.{version % 100}",
-            "stemmer_version": Stemmer.version(),
+            "stemmer_version": stemmers.release(),
         },
         "index": {"number_of_indexes": len(entries), **({"missing_extras": missing} if missing else {})},
         "fields_statistics": _field_counts(field for entry in entries for field in entry.definition.fields),

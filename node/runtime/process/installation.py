@@ -33,7 +33,8 @@ from types import CodeType, ModuleType
 from shoal.node.runtime.process.held_file import HeldFile, identity
 
 IMPORTED_LATE = (
-    *("h11", "lupa", "numpy", "psutil", "re2", "setproctitle", "Stemmer"),
+    *("h11", "lupa", "numpy", "psutil", "re2", "setproctitle"),
+    *("Stemmer", "snowballstemmer"),
     *("msgspec", "typing_extensions"),
     *("usearch", "numkong", "simsimd", "tqdm"),
     *("doublemetaphone", "rjieba", "shapely", "spherely"),

@@ -10,8 +10,10 @@ from shoal.node.server.config.config import Config
 def set_title(config: Config) -> None:
     if config.set_proc_title:
         # Imported late, because on macOS it crashes a process that was forked after the import.
-        from setproctitle import setproctitle
-
+        try:
+            from setproctitle import setproctitle
+        except ImportError:  # a node serves as well under Python's own title
+            return
         setproctitle(process_title(config, sys.argv[0]))
 
 

@@ -58,10 +58,8 @@ def test_marks_and_summaries_keep_the_text_whole():
     node.check()
 
 
-def test_without_the_library_an_index_is_restored_and_errors_name_the_extra(monkeypatch, request):
+def test_without_the_library_an_index_is_restored_and_errors_name_the_extra(monkeypatch):
     monkeypatch.setitem(extras._NEEDS, extras.CHINESE, ("absent", "chinese"))
-    extras.library.cache_clear()
-    request.addfinalizer(extras.library.cache_clear)
     node = Searcher()
     with pytest.raises(AssertionError, match=r"shoal\[chinese\]"):
         node.run(CREATE)

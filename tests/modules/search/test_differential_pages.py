@@ -178,7 +178,6 @@ def test_other_options(oracle, protocol):
 
 
 def test_sounds_are_marked(oracle):
-    pytest.importorskip("doublemetaphone")
     writes = [(*CREATE, "PHONETIC", "dm:en"), ("HSET", "a", "t", "green", "u", "Green grains")]
     Pair(oracle).check([*writes, ("FT.SEARCH", "i", "grean", "HIGHLIGHT")])
 

@@ -19,7 +19,6 @@ WORDS += ["phone", "fone", "müller", "miller"]
 @pytest.mark.peers
 @pytest.mark.parametrize("protocol", [2, 3])
 def test_generated_words_and_patterns_agree_with_their_scores(oracle, protocol):
-    pytest.importorskip("doublemetaphone")
     rng = Random(protocol)
     batch = commands("""
         FT.CREATE i SCHEMA t TEXT PHONETIC dm:xx
@@ -70,7 +69,6 @@ def test_trees_and_syntax_errors_agree(oracle):
 @pytest.mark.peers
 @pytest.mark.processes
 def test_synonyms_sounds_and_shapes_travel_in_files_and_to_a_replica(tmp_path):
-    pytest.importorskip("doublemetaphone")
     writes = """
         FT.CREATE i ASYNC STOPWORDS 1 x SCHEMA t TEXT PHONETIC dm:en s GEOSHAPE FLAT
         FT.SYNUPDATE i young Boy child
@@ -87,7 +85,6 @@ def test_synonyms_sounds_and_shapes_travel_in_files_and_to_a_replica(tmp_path):
 
 
 def test_slop_counts_synonyms_and_sounds():
-    pytest.importorskip("doublemetaphone")
     node = Searcher()
     node.run("FT.CREATE i SCHEMA t TEXT PHONETIC dm:en u TEXT")
     node.run("HSET near t 'john kid'")
@@ -145,7 +142,6 @@ def test_a_replica_skips_the_same_documents_until_an_update_scans_them():
     ],
 )
 def test_matched_terms_are_those_by_which_the_query_finds(query, terms):
-    pytest.importorskip("doublemetaphone")
     node = Searcher()
     node.run("FT.CREATE i SCHEMA t TEXT p TEXT PHONETIC dm:en")
     node.run("FT.CONFIG SET MAXEXPANSIONS 1")

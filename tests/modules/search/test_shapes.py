@@ -182,21 +182,17 @@ def test_only_nearby_shapes_are_compared_and_memory_returns(system, monkeypatch)
     node.check()
 
 
-def test_without_the_libraries_an_index_is_restored_and_errors_name_the_extra(monkeypatch, request):
+def test_without_the_libraries_an_index_is_restored_and_errors_name_the_extra(monkeypatch):
     monkeypatch.setattr(extras, "_NEEDS", {flag: ("absent", each[1]) for flag, each in extras._NEEDS.items()})
-    extras.library.cache_clear()
-    request.addfinalizer(extras.library.cache_clear)
     node = Searcher()
     with pytest.raises(AssertionError, match=r"shoal\[geoshape\]"):
         node.run("FT.CREATE i SCHEMA s GEOSHAPE")
-    node.run("FT._RESTORE i SCHEMA s GEOSHAPE t TEXT p TEXT PHONETIC dm:en")
-    node("HSET", "d", "s", SQUARE, "t", "tea", "p", "john")
-    assert node.keys("tea john") == ["d"]
-    assert b"search_missing_extras:geoshape,phonetic\r" in node("INFO", "search")
+    node.run("FT._RESTORE i SCHEMA s GEOSHAPE t TEXT")
+    node("HSET", "d", "s", SQUARE, "t", "tea")
+    assert node.keys("tea") == ["d"]
+    assert b"search_missing_extras:geoshape\r" in node("INFO", "search")
     with pytest.raises(AssertionError, match=r"shoal\[geoshape\]"):
         find(node, "WITHIN", SQUARE)
-    with pytest.raises(AssertionError, match=r"shoal\[phonetic\]"):
-        node.keys("jon=>{$phonetic: true}")
 
 
 def test_the_example():

@@ -13,7 +13,6 @@ from __future__ import annotations
 import numpy as np
 
 from shoal.node.modules.search.documents import Document
-from shoal.node.modules.search.extras import has_libraries
 from shoal.node.modules.search.index.chinese import is_segmented, segmented
 from shoal.node.modules.search.index.loops import word_loops
 from shoal.node.modules.search.index.parts import BYTES_OVERHEAD, grow_list, grown
@@ -49,7 +48,7 @@ class TextField:
         """What each occurrence of a word adds to its frequency."""
         self.stem_weight = max(1, self.weight // 5)
         self.is_stemmed = b"NOSTEM" not in field.flags
-        self.has_sounds = b"PHONETIC" in field.flags and has_libraries(field)
+        self.has_sounds = b"PHONETIC" in field.flags
         self.keeps_empty = b"INDEXEMPTY" in field.flags
         self.words: list[bytes | None] = []
         """By id, as `joined_words` returns them."""

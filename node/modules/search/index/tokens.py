@@ -5,10 +5,10 @@ from __future__ import annotations
 import re
 from functools import cache, lru_cache
 
-import Stemmer
-
-from shoal.node.modules.search.extras import library
+from shoal.node.modules.search.index import metaphone
 from shoal.node.modules.search.index.loops import word_loops
+from shoal.node.modules.search.packages import optional_package
+from shoal.node.modules.search.stemmers import stemmer_for
 
 MIN_STEMMED_LENGTH = 4
 STEM_MARK = b"\2"
@@ -50,15 +50,14 @@ class Stems(dict[bytes, bytes]):
     """For a word, the term of its stem, or nothing if the word is its own stem. Recent words are cached."""
 
     def __init__(self, language: bytes) -> None:
-        name = language.decode()
-        self._snowball = Stemmer.Stemmer(name, 0) if name in Stemmer.algorithms() else None
+        self._snowball = stemmer_for(language.decode())
 
     def stem(self, word: bytes) -> bytes:
         """Return the word's Snowball stem, or the word itself if it cannot be stemmed."""
         if self._snowball is None or len(word) > _MAX_STEMMED_LENGTH:
             return word
         try:
-            return self._snowball.stemWord(word.decode()).encode() or word
+            return self._snowball(word.decode()).encode() or word
         except UnicodeError:
             return word
 
@@ -83,7 +82,9 @@ def sound_term(word: bytes) -> bytes:
 
 @lru_cache(_CACHED_STEMS)
 def _sound_term(word: bytes) -> bytes:
-    code: str = library(b"PHONETIC").doublemetaphone(word.translate(_TO_ASCII).decode())[0]
+    text = word.translate(_TO_ASCII).decode()
+    compiled = optional_package("doublemetaphone")
+    code: str = compiled.doublemetaphone(text)[0] if compiled else metaphone.primary_code(text)
     return SOUND_MARK + code[:_SOUND_LENGTH].encode() if code else b""
 
 

@@ -8,7 +8,6 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 from operator import attrgetter
 
-from shoal.node.modules.search.extras import require_libraries
 from shoal.node.modules.search.index.search_index import SearchIndex
 from shoal.node.modules.search.index.text import TextField
 from shoal.node.modules.search.index.tokens import (
@@ -88,11 +87,9 @@ def _sounds(node: Word, fields: Sequence[TextField]) -> list[bytes]:
 
     Raises an error if the query has `$phonetic`, but none of the fields is PHONETIC.
     """
-    phonetic = [each.field for each in fields if b"PHONETIC" in each.field.flags]
-    if not phonetic and node.is_phonetic is not None:
+    has_sounds = any(field.has_sounds for field in fields)
+    if not has_sounds and node.is_phonetic is not None:
         raise CommandError("field does not support phonetics")
-    if node.is_phonetic:
-        require_libraries(phonetic[0])
-    if node.is_phonetic is False or not any(field.has_sounds for field in fields):
+    if node.is_phonetic is False or not has_sounds:
         return []
     return [term] if (term := sound_term(node.text)) else []
