@@ -30,6 +30,7 @@ import hiredis
 
 import shoal
 from shoal.node.modules.search.schema.definition import LANGUAGES
+from shoal.node.modules.search.stemmers import stemmer_for
 from shoal.node.modules.vector_graph import MIN_ROWS
 from shoal.node.scripting.interpreter import NO_BRIDGE
 
@@ -80,6 +81,11 @@ def write_all(server: shoal.Server, commands: list[tuple[object, ...]]) -> None:
 
 def info(server: shoal.Server, field: str) -> str:
     return ask(server, "INFO").decode().partition(f"\n{field}:")[2].splitlines()[0]
+
+
+def is_installed(package: str) -> bool:
+    """Whether pip has installed this package. Some have no wheel for every system and Python."""
+    return any(metadata.distributions(name=package))
 
 
 def expect(found: object, wanted: object) -> None:
@@ -147,7 +153,8 @@ def vectors_with_graphs(server: shoal.Server) -> None:
         return int(reply[reply.index(name) + 1])
 
     def expect_vectors_to_find_themselves() -> None:
-        wait_until(lambda: value_of("VINFO set", b"max-level") > 0)
+        if is_installed("usearch"):
+            wait_until(lambda: value_of("VINFO set", b"max-level") > 0)
         wait_until(lambda: value_of("FT.INFO vectors", b"num_docs") == len(vectors))
         expect(ask(server, "VRANGE set - +"), sorted(vectors))
         for name in rng.sample(list(vectors), 20):
@@ -204,28 +211,22 @@ def regular_expressions(server: shoal.Server) -> None:
     ask(server, 'JSON.SET words $ ["cod","shoal"]')
     ask(server, "ARSET array 0 cod shoal")
     found = [ask(server, "JSON.GET words", '$[?(@ =~ "^s.*l")]'), ask(server, "ARGREP array - + RE ^s.*l")]
-    if "google-re2" in str(metadata.requires("shoal")):
+    if is_installed("google-re2"):
         expect(found, [b'["shoal"]', [1]])
     else:
         assert all("google-re2" in str(error) for error in found)
 
 
-@uses("PyStemmer")
+@uses("PyStemmer", "snowballstemmer")
 def stems(server: shoal.Server) -> None:
-    import Stemmer
-
     expect_match(server, "SCHEMA f TEXT", "swimming", "swims")
     # Without its stemmer, a language would just find less.
-    expect({name.decode() for name in LANGUAGES} - set(Stemmer.algorithms()), {"chinese"})
+    expect([name for name in LANGUAGES if not stemmer_for(name.decode())], [b"chinese"])
 
 
 @uses("doublemetaphone")
 def sounds(server: shoal.Server) -> None:
-    schema = "SCHEMA f TEXT PHONETIC dm:en"
-    if sys.version_info < (3, 14):
-        expect_match(server, schema, "John", "jon")
-    else:
-        assert "shoal[phonetic]" in str(ask(server, f"FT.CREATE one {schema}"))
+    expect_match(server, "SCHEMA f TEXT PHONETIC dm:en", "John", "jon")
 
 
 @uses("psutil")
@@ -291,7 +292,7 @@ def a_reshard_and_a_failover(_: shoal.Server) -> None:
 @uses("shapely", "spherely", is_extra=True)
 def shapes(server: shoal.Server) -> None:
     square = "POLYGON((0 0, 0 4, 4 4, 4 0, 0 0))"
-    for system in ("FLAT", "SPHERICAL"):
+    for system in ("FLAT", "SPHERICAL") if sys.version_info < (3, 15) else ("FLAT",):
         for relation, point in (("CONTAINS", "1 2"), ("INTERSECTS", "0 2"), ("DISJOINT", "9 9")):
             query = (f"@f:[{relation} $p]", "PARAMS", 2, "p", f"POINT({point})")
             expect_match(server, f"SCHEMA f GEOSHAPE {system}", square, *query)

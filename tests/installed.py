@@ -35,13 +35,14 @@ def requirements_of(wheel: Path) -> list[str]:
 
 
 def lowest_versions(requirements: Iterable[str]) -> list[str]:
-    """Constraints for pip. They need no markers, because they install nothing by themselves."""
+    """Constraints for pip. A constraint installs nothing, so it must not ask for an extra."""
     pins = []
     for requirement in map(Requirement, requirements):
         marker = requirement.marker
         if "extra" not in str(marker) or any(marker.evaluate({"extra": extra}) for extra in EXTRAS):
             bounds = [each.version for each in requirement.specifier if each.operator == ">="]
-            pins += [f"{requirement.name}=={bound}" for bound in bounds]
+            condition = f"; {marker}" if marker and "extra" not in str(marker) else ""
+            pins += [f"{requirement.name}=={bound}{condition}" for bound in bounds]
     return pins
 
 

@@ -127,7 +127,9 @@ def test_the_check_of_a_wheel_uses_every_dependency() -> None:
     assert names(*check_wheel.CHECKS_OF_EXTRAS.values()) == names(*map(EXTRAS.get, installed.EXTRAS))
     assert EXTRAS.keys() - installed.EXTRAS == {
         "compression",
+        "hnsw",
         "phonetic",
+        "stemming",
         "quick",
         "test",
         "lint",
@@ -153,12 +155,38 @@ def test_every_dependency_has_a_lowest_version() -> None:
     declared = [*chain(REQUIRED, *map(EXTRAS.get, installed.EXTRAS))]
     pins = installed.lowest_versions(declared)
     assert names(declared) - names(pins) == {"cryptography"}  # trustme chooses it
-    assert f"usearch=={MIN_USEARCH}" in pins
+    assert any(pin.startswith(f"usearch=={MIN_USEARCH};") for pin in pins)
+    assert EXTRAS["hnsw"] == [f"usearch>={MIN_USEARCH}"]
+
+
+@pytest.mark.parametrize(
+    ("python", "darwin", "has_re2"),
+    [
+        ("3.14", 23, True),
+        ("3.15", None, True),
+        ("3.15", 24, True),
+        ("3.15", 23, False),
+        ("3.16", None, False),
+    ],
+)
+def test_a_python_requires_only_what_has_a_wheel_or_builds_easily(python, darwin, has_re2) -> None:
+    system = {
+        "python_version": python,
+        "sys_platform": "darwin" if darwin else "linux",
+        "platform_version": f"Darwin Kernel Version {darwin}.1.0" if darwin else "#1 SMP Debian",
+    }
+    applying = [
+        each for each in map(Requirement, REQUIRED) if not each.marker or each.marker.evaluate(system)
+    ]
+    required = {each.name for each in applying}
+    searching = {"usearch", "PyStemmer"} if python == "3.14" else {"snowballstemmer"}
+    assert required & {"usearch", "PyStemmer", "snowballstemmer"} == searching
+    assert ("google-re2" in required) == has_re2
 
 
 def test_the_extras_for_development_raise_no_lowest_version() -> None:
     declared = ["a>=1,<3", "b>=2; os_name == 'nt'", "c>=5; extra == 'pytest'", "c>=8; extra == 'test'"]
-    assert installed.lowest_versions(declared) == ["a==1", "b==2", "c==5"]
+    assert installed.lowest_versions(declared) == ["a==1", 'b==2; os_name == "nt"', "c==5"]
 
 
 def test_shoal_imports_only_what_it_declares() -> None:

@@ -14,7 +14,7 @@ import ssl
 import sys
 from ctypes import c_long, c_void_p
 
-TESTED_VERSIONS = ((3, 11), (3, 12), (3, 13), (3, 14))
+TESTED_VERSIONS = ((3, 11), (3, 12), (3, 13), (3, 14), (3, 15))
 """The layout of an `ssl.SSLContext` is private to CPython, and a wrong pointer would crash the process.
 
 Add a version only after tests/unit/test_openssl.py has passed on it.
