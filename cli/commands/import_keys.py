@@ -3,11 +3,9 @@
 from __future__ import annotations
 
 import secrets
-from collections.abc import Mapping, Sequence
-from contextlib import ExitStack
-from dataclasses import dataclass, field
-from hashlib import sha256
-from itertools import product
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass
 from pathlib import Path
 from tempfile import TemporaryFile
 
@@ -37,32 +35,22 @@ from shoal.cli.topology.info_fields import parse_info
 from shoal.cli.topology.liveness import require_readable_owners
 from shoal.cli.topology.reports import print_check
 from shoal.cli.topology.standalone import SingleConnection, StandaloneGroup, open_any
-from shoal.cli.transfer.arrivals import ArrivalCounts, Arrivals, open_arrivals, print_result
-from shoal.cli.transfer.conflicts import Conflicts, ConflictSummary, open_conflicts
+from shoal.cli.transfer.arrivals import Arrivals, open_arrivals, print_result
+from shoal.cli.transfer.conflicts import Conflicts, Replace, open_conflicts
 from shoal.cli.transfer.coverage import warn_of_no_key, warn_of_unlisted_databases
 from shoal.cli.transfer.dataset import Dataset, open_source
 from shoal.cli.transfer.direct_import import NEEDED_COMMANDS, DirectImporter, may_evict, needs_migrate
+from shoal.cli.transfer.import_outcome import Outcome
 from shoal.cli.transfer.importer import TARGET_IS_FULL, Importer, Transfer
-from shoal.cli.transfer.journal import open_journal
+from shoal.cli.transfer.journal import Journal
+from shoal.cli.transfer.journal_files import JournalFiles, Names
 from shoal.cli.transfer.key_copier import KeyCopier, Orphans
 from shoal.cli.transfer.memory_check import MemoryCheck
-from shoal.cli.transfer.payload_writer import PayloadWriter, Unsupported
-from shoal.cli.transfer.scan import count_matching
+from shoal.cli.transfer.payload_writer import PayloadWriter
+from shoal.cli.transfer.scan import count_matching, scan
 from shoal.cli.transfer.selection import Selection
 
 _PROBE_TTL_MS = 60_000
-_RESUME = "The keys that have not arrived are still on the source. Run this again to resume."
-
-
-@dataclass(slots=True)
-class Outcome:
-    """What became of the keys."""
-
-    counts: ArrivalCounts
-    conflicts: ConflictSummary
-    why_kept: str
-    """Why the source keeps keys that were to be moved, and have not changed."""
-    unsupported: Unsupported = field(default_factory=Unsupported)
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,8 +63,15 @@ class Job:
     selection: Selection
     options: MigrateOptions
     copy: bool
+    overwrite_moved: bool
     rules: CompactionRuleCopier
     printer: Printer
+
+    @property
+    def replace(self) -> Replace:
+        if self.overwrite_moved:
+            return Replace.ALL
+        return Replace.UNLESS_MOVED if self.options.replace else Replace.NONE
 
 
 async def run_import(
@@ -93,6 +88,7 @@ async def run_import(
     patterns: Sequence[bytes],
     copy: bool,
     force: bool,
+    overwrite_moved: bool,
 ) -> int:
     """Send each key to the owner of its slot, if that has its database. Returns 1 unless all arrived."""
     async with open_any(seed, credentials) as cluster, open_source(source, source_credentials) as origin:
@@ -116,7 +112,8 @@ async def run_import(
                 each._replace(keys=await count_matching(reader, each.source, selection)) for each in transfers
             ]
         target = Dataset(cluster, "the target", CALL_TIMEOUT + options.timeout_ms / 1000)
-        job = Job(reader, target, transfers, selection, options, copy, CompactionRuleCopier(cluster), printer)
+        rules = CompactionRuleCopier(cluster)
+        job = Job(reader, target, transfers, selection, options, copy, overwrite_moved, rules, printer)
         await _select(job, transfers[0])
         await _require_room(job, force=force)
         has_functions = await copy_libraries(_any_primary(reader), cluster, printer, replace=options.replace)
@@ -125,11 +122,15 @@ async def run_import(
             outcome = await _migrate_keys(job, origin.link)
         else:
             outcome = await _import_keys(job)
-        left, sizes = await _count_remaining(job)
-    counts = outcome.counts
-    written = _report_problems(job, outcome, left)
+        others = (await reader.count_keys()).items()
+    imported = {each.source for each in transfers}
+    sizes = {index: size for index, size in others if index not in imported}
+    outcome.report(printer, str(source), _kind_of(cluster))
+    rules.report(printer)
+    if not outcome.has_seen_keys:
+        warn_of_no_key(str(source), printer, has_pattern=bool(patterns))
     skipped = {f"db{index}": size for index, size in sizes.items() if source_database is None}
-    result = f"Imported {count(counts.held, 'key')}{indexes.report()}."
+    result = f"Imported {count(outcome.counts.held, 'key')}{indexes.report()}."
     if skipped:
         limit = _database_limit(cluster) if target_database is None else "the target's URL names one database"
         printer.warning(f"{source} has keys in {', '.join(skipped)}; {limit}: these stay.")
@@ -138,13 +139,9 @@ async def run_import(
         if sizes:
             printer.line(f"{source} keeps {name_databases(sizes)}, because --from names one database.")
         print_result(printer, result)
-    conflicts = outcome.conflicts.names
-    fields = {"written_meanwhile": written, "skipped_keys": sum(skipped.values()), **counts.fields()}
-    printer.document(
-        {"imported_keys": counts.held, "conflicts": conflicts, **fields, **outcome.unsupported.fields()}
-    )
-    lacks_definitions = job.rules.failures or indexes.has_failed or not has_functions
-    return 1 if conflicts or counts.missing or outcome.unsupported.total or lacks_definitions else 0
+    printer.document(outcome.fields() | {"skipped_keys": sum(skipped.values())})
+    has_definitions = has_functions and not (rules.failures or indexes.has_failed)
+    return 0 if outcome.is_complete and has_definitions else 1
 
 
 def _any_primary(side: Dataset) -> Client:
@@ -178,40 +175,6 @@ async def _copy_indexes(job: Job, indexed: Sequence[int], credentials: Credentia
             link = job.source.cluster.key_connection(job.source.owner_of(b""))
             await indexes.copy_from_server(link, credentials, each.target)
     return indexes
-
-
-async def _count_remaining(job: Job) -> tuple[int, dict[int, int]]:
-    """Count the selected keys that a move has left on the source, and those in each other database."""
-    sizes = await job.source.count_keys()
-    left = 0
-    for each in job.transfers:
-        # INFO may omit the database. It also counts keys that do not match, or that a migration hides.
-        sizes.pop(each.source, None)
-        if not job.copy:
-            left += await count_matching(job.source, each.source, job.selection)
-    return left, sizes
-
-
-def _report_problems(job: Job, outcome: Outcome, left: int) -> int:
-    """Print what has not arrived or not left. Returns how many keys remain because of later writes."""
-    printer = job.printer
-    source = job.source.cluster.seed
-    _report_conflicts(outcome.conflicts, _kind_of(job.target.cluster), printer)
-    outcome.unsupported.report(printer)
-    job.rules.report(printer)
-    outcome.counts.report(printer)
-    if not (outcome.counts.sent or outcome.conflicts.total or outcome.unsupported.total or left):
-        warn_of_no_key(str(source), printer, has_pattern=bool(job.selection.patterns))
-    if outcome.why_kept:
-        printer.warning(f"{source} keeps {count(left, 'key')}, because {outcome.why_kept}")
-        return 0
-    written = max(left - outcome.conflicts.total - outcome.unsupported.total, 0)
-    if written:
-        printer.warning(
-            f"{source} keeps {count(written, 'key')} that changed or came meanwhile; the target has an older "
-            "value or none. Run this again to import the rest."
-        )
-    return written
 
 
 def _choose_databases(
@@ -270,37 +233,36 @@ async def _import_keys(job: Job) -> Outcome:
     The keys pass through this process. `arrivals` lists those sent, to verify that the target has them.
     """
     source, target, printer = job.source, job.target, job.printer
-    replace = job.options.replace
-    if replace or not job.copy:
+    if job.replace is not Replace.NONE or not job.copy:
         for each in job.transfers:
             await _refuse_shared_keyspace(source, target, each)
-    folder = _journal_folder(printer)
+    files = await _find_journals(job)
     payloads = PayloadWriter(source, target)
-    with open_arrivals(target) as arrivals, open_conflicts(target) as conflicts, ExitStack() as journals:
+    with (
+        open_arrivals(target) as arrivals,
+        open_conflicts(target) as conflicts,
+        _open_journals(job, files) as journals,
+    ):
         importers = []
-        for each in job.transfers:
-            import_id, path = await _find_journal(job, each, folder)
-            journal = journals.enter_context(open_journal(path))
+        for each, file, journal in zip(job.transfers, files, journals, strict=True):
             copier = KeyCopier(
                 payloads,
                 journal,
                 conflicts,
                 printer,
-                import_id=import_id,
-                replace=replace,
+                import_id=file.import_id,
+                replace=job.replace,
                 moves=not job.copy,
             )
             importers.append(Importer(each, source, target, journal, copier, arrivals))
             _announce(each, printer)
             if not journal.is_empty:
-                printer.line(f"Resuming the import that {path} records.")
-        try:
-            await arrivals.begin()
-            await _copy(job, importers, conflicts)
-            outcome = await _finish(importers, arrivals, conflicts, printer, copy=job.copy)
-        except CliError as problem:
-            raise CliError(str(problem), [*problem.details, _RESUME]) from problem
-    outcome.unsupported = payloads.unsupported
+                printer.line(f"Resuming the import that {journal.path} records.")
+        await arrivals.begin()
+        await _copy(job, importers, conflicts)
+        outcome = await _finish(importers, arrivals, printer, copy=job.copy)
+        outcome.unsupported = payloads.unsupported
+        await _add_remaining(outcome, job, journals, conflicts)
     return outcome
 
 
@@ -315,25 +277,65 @@ async def _migrate_keys(job: Job, link: Client) -> Outcome:
     if not copy and await may_evict(job.target.cluster):
         copy = True
         why_kept = f"a move into a cache needs {NEEDED_COMMANDS}."
-    title = "Copying" if copy else "Moving"
+    files = await _find_journals(job)
     with (
         open_arrivals(job.target) as arrivals,
         open_conflicts(job.target) as conflicts,
-        progress_for(printer, title) as progress,
+        _open_journals(job, files) as journals,
+        progress_for(printer, "Copying" if copy else "Moving") as progress,
     ):
-        importer = DirectImporter(link, job.target, arrivals, conflicts, job.options, copy=copy)
+        importer = DirectImporter(
+            link, job.target, arrivals, conflicts, job.options, copy=copy, replace=job.replace
+        )
         progress.begin(0, sum(each.keys for each in job.transfers))
+        await arrivals.begin()
+        for each, journal in zip(job.transfers, journals, strict=True):
+            await job.source.select(each.source)
+            found = await _read_rules(job)
+            with printed_if_interrupted(() if copy else found, printer):
+                await importer.send(each.target, job.selection, journal, progress)
+                await job.rules.copy(found, conflicts)
+        outcome = Outcome(await arrivals.count(), why_kept)
+        await _add_remaining(outcome, job, journals, conflicts)
+    return outcome
+
+
+@contextmanager
+def _open_journals(job: Job, files: Sequence[JournalFiles]) -> Iterator[list[Journal]]:
+    """Open the journals of all databases. An error in the block gets the advice to resume."""
+    with ExitStack() as stack:
+        journals = [stack.enter_context(each.open()) for each in files]
         try:
-            await arrivals.begin()
-            for each in job.transfers:
-                await job.source.select(each.source)
-                found = await _read_rules(job)
-                with printed_if_interrupted(() if copy else found, printer):
-                    await importer.send(each.target, job.selection, progress)
-                    await job.rules.copy(found, conflicts)
-            return Outcome(await arrivals.count(), conflicts.summary(names_all=printer.as_json), why_kept)
+            yield journals
         except CliError as problem:
-            raise CliError(str(problem), [*problem.details, _RESUME]) from problem
+            again = _advise_repetition(job, journals).capitalize()
+            advice = f"The keys that have not arrived are still on the source. {again} to resume."
+            raise CliError(str(problem), [*problem.details, advice]) from problem
+
+
+def _advise_repetition(job: Job, journals: Sequence[Journal]) -> str:
+    """Advise against overwriting once keys are moved, because the next run may not find the journal."""
+    if job.replace is Replace.NONE or not any(journal.moved for journal in journals):
+        return "run this again"
+    return f"run this again without {'--overwrite-moved' if job.overwrite_moved else '--replace'}"
+
+
+async def _add_remaining(
+    outcome: Outcome, job: Job, journals: Sequence[Journal], conflicts: Conflicts
+) -> None:
+    """Add the conflicts to the outcome, and the selected keys that a move has left on the source."""
+    names_all = job.printer.as_json
+    outcome.conflicts = conflicts.summary(names_all=names_all)
+    outcome.spared = conflicts.summary(names_all=names_all, of_recreated=True)
+    outcome.again = _advise_repetition(job, journals)
+    for each, journal in () if job.copy else zip(job.transfers, journals, strict=True):
+        await job.source.select(each.source)
+        await job.target.select(each.target)
+        async with scan(job.source, job.selection) as key_lists:
+            async for keys in key_lists:
+                outcome.left += len(keys)
+                conflicts.add(journal.moved.among(keys), are_recreated=True)
+    outcome.recreated = conflicts.summary(names_all=names_all, of_recreated=True)
 
 
 def _announce(transfer: Transfer, printer: Printer) -> None:
@@ -373,39 +375,29 @@ def _journal_folder(printer: Printer) -> Path | None:
         TemporaryFile(dir=folder).close()
     except (CliError, OSError):
         printer.warning(
-            "Cannot keep a journal, so a second run would report changed keys as conflicts. "
+            "Cannot keep a journal, so a second run would not know which keys this one took. "
             "Set XDG_STATE_HOME to a writable folder."
         )
         return None
     return folder
 
 
-async def _find_journal(job: Job, transfer: Transfer, folder: Path | None) -> tuple[str, Path | None]:
-    """Return an import's ID and the path of its journal.
-
-    A journal is named after one node of each side, so that it is found through any address. An import with
-    another pattern has its own: a move deletes all keys of its journal.
-    """
-    pattern = "".join(f"/{each.hex()}" for each in sorted(job.selection.patterns))
-    import_ids = [
-        f"{node_id}/{transfer.source}/{transfer.target}{pattern}"
-        for node_id in await _node_ids(job.source.cluster)
+async def _find_journals(job: Job) -> list[JournalFiles]:
+    folder = _journal_folder(job.printer)
+    source = await _names_of(job.source.cluster)
+    target = await _names_of(job.target.cluster)
+    return [
+        JournalFiles(folder, source, target, (each.source, each.target), job.selection)
+        for each in job.transfers
     ]
-    if folder is None:
-        return import_ids[0], None
-    candidates = []
-    for import_id, node_id in product(import_ids, await _node_ids(job.target.cluster)):
-        name = sha256(f"{import_id}/{node_id}".encode()).hexdigest()[:16]
-        candidates.append((import_id, folder / f"{name}.sqlite"))
-    return next(((import_id, path) for import_id, path in candidates if path.exists()), candidates[0])
 
 
-async def _node_ids(cluster: Cluster) -> list[str]:
-    """Return the IDs of a cluster's nodes, or the run ID of a standalone server."""
+async def _names_of(cluster: Cluster) -> Names:
     if isinstance(cluster, (SingleConnection, StandaloneGroup)):
-        info = await _read_info(cluster.connection(str(cluster.seed)))
-        return [info.get("run_id", str(cluster.seed))]
-    return sorted(entry.id for entry in cluster.view.nodes[0].view)
+        address = str(cluster.seed)
+        info = await _read_info(cluster.connection(address))
+        return Names([info.get("run_id", address)], address)
+    return Names(sorted(entry.id for entry in cluster.view.nodes[0].view))
 
 
 async def _copy(job: Job, importers: Sequence[Importer], conflicts: Conflicts) -> None:
@@ -434,7 +426,7 @@ async def _read_rules(job: Job) -> list[Rule]:
 
 
 async def _finish(
-    importers: Sequence[Importer], arrivals: Arrivals, conflicts: Conflicts, printer: Printer, *, copy: bool
+    importers: Sequence[Importer], arrivals: Arrivals, printer: Printer, *, copy: bool
 ) -> Outcome:
     """Count what has arrived, and delete it from the source unless `copy` is set."""
     counts = await arrivals.count()
@@ -458,7 +450,7 @@ async def _finish(
             counts = await arrivals.count()
     for importer in importers:
         _report_orphans(importer.orphans, printer)
-    return Outcome(counts, conflicts.summary(names_all=printer.as_json), why_kept)
+    return Outcome(counts, why_kept)
 
 
 def _report_orphans(orphans: Orphans, printer: Printer) -> None:
@@ -466,16 +458,6 @@ def _report_orphans(orphans: Orphans, printer: Printer) -> None:
         printer.warning(
             f"The target keeps {count(orphans.total, 'key')} that the source has deleted or renamed "
             f"since the copy, such as {', '.join(map(text_of, orphans.examples))}."
-        )
-
-
-def _report_conflicts(conflicts: ConflictSummary, kind: str, printer: Printer) -> None:
-    for name in conflicts.examples:
-        printer.error(f"BUSYKEY: the {kind} has {name} with another value; it was left as it is")
-    if conflicts.total:
-        printer.error(
-            f"Left out {count(conflicts.total, 'key')} that the {kind} has with another value; "
-            "run again with --replace to overwrite them"
         )
 
 

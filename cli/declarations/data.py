@@ -46,7 +46,8 @@ class Import(Command):
         "  shoal import redis://NEW/1 --from redis://OLD/0      moves only database 0, into database 1\n"
         "Function libraries and search indexes are copied.\n"
         "A key the cluster already has is reported and skipped, unless the values are equal or --replace\n"
-        "is given. The source may be in use meanwhile. If the target evicts, the source keeps its keys.\n"
+        "is given. If the target evicts, the source keeps its keys.\n"
+        "A move needs a stopped application: a write to a moved key would create a second, partial value.\n"
         "The keys travel through this tool. To resume an interrupted import, run it again."
     )
 
@@ -61,6 +62,11 @@ class Import(Command):
             help="the server or any node with the keys; a number in a URL means only that database",
         )
         add_option(parser, "copy", action="store_true", help="keep the keys on the source server")
+        parser.add_argument(
+            "--overwrite-moved",
+            action="store_true",
+            help="also overwrite what an earlier move has brought, and so destroy its only copy",
+        )
         _add_match(parser)
         _add_force(parser)
         add_transfer_options(parser)

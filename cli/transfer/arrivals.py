@@ -50,11 +50,11 @@ class ArrivalCounts:
     def sent(self) -> int:
         return self.held + self.missing + self.deleted
 
-    def report(self, printer: Printer) -> None:
+    def report(self, printer: Printer, again: str = "run this again") -> None:
         if self.missing:
             printer.error(
                 f"The target lacks {count(self.missing, 'key')} of the {self.held + self.missing} that it "
-                "got, because it evicts. Raise its maxmemory, and run this again."
+                f"got, because it evicts. Raise its maxmemory, and {again}."
             )
         elif self.evicted:
             printer.warning(f"The target evicted {count(self.evicted, 'other key')} meanwhile.")

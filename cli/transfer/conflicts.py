@@ -5,6 +5,7 @@ from __future__ import annotations
 import sqlite3
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
+from enum import Enum, auto
 from itertools import repeat
 from typing import NamedTuple
 
@@ -13,6 +14,14 @@ from shoal.cli.transfer.router import Router
 from shoal.cli.transfer.scratch import open_scratch_database
 
 _EXAMPLES = 10
+
+
+class Replace(Enum):
+    """Which of the target's values an import overwrites, beyond its own copies."""
+
+    NONE = auto()
+    UNLESS_MOVED = auto()
+    ALL = auto()
 
 
 class ConflictSummary(NamedTuple):
@@ -31,7 +40,9 @@ class Conflicts:
         self._target = target
         self._scratch = scratch
         self.total = 0
-        scratch.execute("CREATE TABLE conflicts (db, key BLOB, PRIMARY KEY (db, key)) WITHOUT ROWID")
+        scratch.execute(
+            "CREATE TABLE conflicts (db, key BLOB, is_recreated, PRIMARY KEY (db, key)) WITHOUT ROWID"
+        )
 
     def __contains__(self, key: object) -> bool:
         query = "SELECT 1 FROM conflicts WHERE db = ? AND key = ?"
@@ -40,17 +51,19 @@ class Conflicts:
     def among(self, keys: Iterable[bytes]) -> list[bytes]:
         return [key for key in keys if key in self] if self.total else []
 
-    def add(self, keys: Iterable[bytes]) -> None:
-        rows = zip(repeat(self._target.database), keys)
+    def add(self, keys: Iterable[bytes], *, are_recreated: bool = False) -> None:
+        rows = zip(repeat(self._target.database), keys, repeat(are_recreated))
         self.total += self._scratch.executemany(
-            "INSERT OR IGNORE INTO conflicts VALUES (?, ?)", rows
+            "INSERT OR IGNORE INTO conflicts VALUES (?, ?, ?)", rows
         ).rowcount
 
-    def summary(self, *, names_all: bool) -> ConflictSummary:
-        """Count the conflicts of all databases, and name the first few, or all as `--json` does."""
-        limit = self.total if names_all else _EXAMPLES
-        rows = self._scratch.execute("SELECT key FROM conflicts ORDER BY db, key LIMIT ?", (limit,))
-        return ConflictSummary(self.total, [text_of(key) for (key,) in rows])
+    def summary(self, *, names_all: bool, of_recreated: bool = False) -> ConflictSummary:
+        """Count one kind of conflict in all databases, and name the first few, or all as `--json` does."""
+        chosen = f"FROM conflicts WHERE is_recreated = {of_recreated:d}"
+        (total,) = self._scratch.execute(f"SELECT count(*) {chosen}").fetchone()
+        limit = total if names_all else _EXAMPLES
+        rows = self._scratch.execute(f"SELECT key {chosen} ORDER BY db, key LIMIT ?", (limit,))
+        return ConflictSummary(total, [text_of(key) for (key,) in rows])
 
 
 @contextmanager

@@ -24,7 +24,8 @@ from shoal.cli.network.replies import Reply
 from shoal.cli.topology.discovery import Cluster
 from shoal.cli.topology.info import read_info
 from shoal.cli.transfer.arrivals import Arrivals
-from shoal.cli.transfer.conflicts import Conflicts
+from shoal.cli.transfer.conflicts import Conflicts, Replace
+from shoal.cli.transfer.journal import Journal
 from shoal.cli.transfer.router import Router
 from shoal.cli.transfer.scan import NodeScan, by_owner
 from shoal.cli.transfer.selection import Selection
@@ -84,6 +85,7 @@ class DirectImporter:
         options: MigrateOptions,
         *,
         copy: bool,
+        replace: Replace,
     ) -> None:
         self._source = source
         self._target = target
@@ -91,12 +93,15 @@ class DirectImporter:
         self._arrivals = arrivals
         self._options = options
         self._copy = copy
+        self._replace = replace
         self._batch = BatchSize(options.batch_keys)
         self._reached: set[Address] = set()
         self._database = 0
         self._conflicts = conflicts
 
-    async def send(self, database: int, selection: Selection, progress: ProgressDisplay) -> None:
+    async def send(
+        self, database: int, selection: Selection, journal: Journal, progress: ProgressDisplay
+    ) -> None:
         """Send the source's selected database into `database`."""
         self._database = database
         await self._target.select(database)
@@ -105,12 +110,25 @@ class DirectImporter:
             if not self._copy and await may_evict(self._cluster):
                 raise CliError("the target has become a cache that evicts, so the import has stopped")
             for owner, names in by_owner(keys, owners).items():
-                self._conflicts.add(await self._send_to(owner, names))
+                await self._send_recorded(owner, names, journal)
                 progress.keys(len(names))
 
-    async def _send_to(self, owner: str, keys: Sequence[bytes]) -> set[bytes]:
+    async def _send_recorded(self, owner: str, keys: Sequence[bytes], journal: Journal) -> None:
+        """Send keys to one primary, and keep the journal's record of moved keys."""
+        moved = journal.moved.among(keys)
+        spared = set() if self._replace is Replace.ALL else moved
+        others = [key for key in keys if key not in spared]
+        if not self._copy:
+            journal.moved.add(keys)
+        conflicts = await self._send_to(owner, others, replace=self._replace is not Replace.NONE)
+        recreated = await self._send_to(owner, sorted(spared), replace=False)
+        journal.moved.discard(moved - recreated if self._copy else conflicts)
+        self._conflicts.add(conflicts)
+        self._conflicts.add(recreated, are_recreated=True)
+
+    async def _send_to(self, owner: str, keys: Sequence[bytes], *, replace: bool) -> set[bytes]:
         """MIGRATE keys to one primary in batches, and return those that have another value there."""
-        existing = await self._read_expiries(keys)
+        existing = await self._read_expiries(keys) if keys else {}
         waiting = list(existing)
         conflicts: set[bytes] = set()
         while waiting:
@@ -118,7 +136,7 @@ class DirectImporter:
             batch = waiting[: self._batch.keys if is_reached else 1]
             del waiting[: len(batch)]
             is_copied = not is_reached and await self._check_route(owner, batch[0])
-            conflicts |= await self._send_batch(owner, batch, replace=self._options.replace or is_copied)
+            conflicts |= await self._send_batch(owner, batch, replace=replace or is_copied)
         self._arrivals.add({key: expiry for key, expiry in existing.items() if key not in conflicts})
         return conflicts
 

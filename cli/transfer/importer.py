@@ -76,7 +76,7 @@ class Importer:
         async with scan(self._source, selection) as key_lists:
             await run_pipeline(self._source, key_lists, self._copier, progress)
         for entries in self.journal.batches_of_earlier_runs():  # to notice those that are gone
-            await self._copier.copy_again([entry.key for entry in entries])
+            await self._copier.copy_again(selection.matching([entry.key for entry in entries]))
 
     async def confirm(self, *, with_replicas: bool) -> None:
         """Copy the keys again that a primary may have lost, because it has restarted or failed over."""
@@ -115,7 +115,7 @@ class Importer:
                 if self.why_kept == TARGET_IS_FULL:
                     return
                 skipped |= await self._delete_or_copy_again(held, progress)
-            if self.journal.is_empty:
+            if not any(self.journal.batches()):
                 return
             await self.confirm(with_replicas=True)
         for group in self.linked:
@@ -156,9 +156,10 @@ class Importer:
     async def _delete(self, entries: Sequence[Entry], progress: ProgressDisplay) -> list[Entry]:
         """Delete one batch from the source, and return the keys that have changed.
 
-        The entries go first. If one outlived its key and a client created that key again, a resumed import
-        would take the new value for an update, and overwrite the only copy of the old one.
+        The keys are recorded as moved first, so that a later run knows them even if this one is killed.
+        Putting an entry back undoes that.
         """
+        self.journal.moved.add(entry.key for entry in entries)
         self.journal.remove(entry.key for entry in entries)
         try:
             changed = await delete_unchanged(self._source, entries)

@@ -1,7 +1,7 @@
 """Record on disk what an import has copied, so that it can resume, and its memory does not grow.
 
-A journal has the names and fingerprints of keys, but no values. Losing it is safe: a key that differs
-between the two servers then counts as a conflict.
+A journal has the names and fingerprints of keys, but no values. If it is lost, a key that differs
+between the two servers counts as a conflict.
 
 Entries are appended to a log, one record for a whole batch. Indexing a key costs more than copying it, so the
 log is merged into the table of keys only for a lookup. A copy of new keys never needs one.
@@ -12,12 +12,11 @@ from __future__ import annotations
 import marshal
 import sqlite3
 from collections.abc import Collection, Iterable, Iterator, Sequence
-from contextlib import closing, contextmanager
-from itertools import repeat
+from itertools import compress, repeat
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from shoal.cli.errors import CliError
+from shoal.cli.transfer.moved_keys import MovedKeys
 from shoal.cli.values.fingerprints import Fingerprint
 
 _ROWS_AT_ONCE = 900
@@ -83,8 +82,11 @@ class Record(NamedTuple):
 class Journal:
     """The entries of one database. Each change survives a kill of the tool."""
 
-    def __init__(self, database: sqlite3.Connection) -> None:
+    def __init__(self, database: sqlite3.Connection, moved: MovedKeys, path: Path | None) -> None:
         self._database = database
+        self.moved = moved
+        """A key stays in it until a write or a comparison confirms that both sides have one value."""
+        self.path = path
         database.executescript(_SCHEMA)
         self._is_discarded = False
         self._logged_incarnations: set[str] = set()
@@ -103,7 +105,7 @@ class Journal:
         record = Record.of(*entries)
         with self._database:
             self._append(record)
-        self._logged_incarnations.update(record.incarnations)
+        self._note(record)
 
     def begin_write(self, pending: Record) -> None:
         """Record keys that are about to be sent. The next call must be `end_write`, or the run must end."""
@@ -115,7 +117,11 @@ class Journal:
         with self._database:
             self._database.execute("DELETE FROM records WHERE rowid = (SELECT max(rowid) FROM records)")
             self._append(written)
-        self._logged_incarnations.update(written.incarnations)
+        self._note(written)
+
+    def _note(self, record: Record) -> None:
+        self._logged_incarnations.update(record.incarnations)
+        self.moved.discard(compress(record.keys, record.incarnations))
 
     def _append(self, record: Record) -> None:
         if record.keys:
@@ -132,7 +138,7 @@ class Journal:
         self._logged_incarnations.clear()
 
     def expiries(self) -> Iterator[dict[bytes, int]]:
-        """Iterate over all keys, with their expiries on the source. The caller must change nothing."""
+        """Iterate over this run's keys, with their expiries on the source. The caller must change nothing."""
         if self._has_rows("copies"):
             for entries in self.batches():
                 yield {entry.key: entry.source.expiry_ms for entry in entries}
@@ -152,13 +158,14 @@ class Journal:
         return found
 
     def batches(self, *, except_incarnations: Collection[str] = ()) -> Iterator[list[Entry]]:
-        """Iterate over the entries that exist now, except those confirmed by these primaries.
+        """Iterate over the entries that this run has put so far, except those confirmed by these primaries.
 
         The caller may change entries meanwhile.
         """
         if not self._has_rows("copies") and self._logged_incarnations.issubset(except_incarnations):
             return iter(())
-        return self._select(f"term NOT IN ({_placeholders(except_incarnations)})", *except_incarnations)
+        condition = f"run = ? AND term NOT IN ({_placeholders(except_incarnations)})"
+        return self._select(condition, self._run, *except_incarnations)
 
     def batches_of_earlier_runs(self) -> Iterator[list[Entry]]:
         """Like `batches`, for the entries that this run has not put again."""
@@ -178,41 +185,15 @@ class Journal:
             self._merge_log()
 
     def remove(self, keys: Iterable[bytes]) -> None:
-        """Remove entries, so that not even a power failure brings them back."""
         if not (rows := list(zip(keys))):
             return
         self._merge_log()
-        self._database.execute("PRAGMA synchronous = FULL")
         with self._database:
             self._database.executemany("DELETE FROM copies WHERE key = ?", rows)
-        self._database.execute("PRAGMA synchronous = NORMAL")
 
     def discard(self) -> None:
         """Have the file deleted when the journal is closed."""
         self._is_discarded = True
-
-
-@contextmanager
-def open_journal(path: Path | None) -> Iterator[Journal]:
-    """Open and lock a journal, and delete its file if it ends up empty. Without a path, it is temporary."""
-    is_empty = False
-    try:
-        with closing(sqlite3.connect(path or "", timeout=0)) as database:
-            journal = Journal(database)
-            try:
-                yield journal
-            finally:
-                is_empty = journal.is_empty
-    except sqlite3.DatabaseError as problem:
-        if getattr(problem, "sqlite_errorcode", None) == sqlite3.SQLITE_BUSY:
-            raise CliError("the same import is already running; wait for it to end") from problem
-        raise CliError(
-            f"cannot use the import's journal, {path or 'a temporary file'}: {problem}",
-            ["Make room on its disk, or delete it if it is damaged."],
-        ) from problem
-    finally:
-        if path and is_empty:
-            path.unlink(missing_ok=True)
 
 
 def _decode(encoded: bytes) -> Record:

@@ -3,9 +3,10 @@
 For such a key, the first rule that applies decides:
 
 1. The journal says that this value has arrived, and the target still has it.
-2. With `--replace`, the key is overwritten, unless a move finds that only the target has changed it.
+2. With `--replace`, the key is overwritten, unless it is recreated (see moved_keys.py), or a move finds that
+   only the target has changed it.
 3. The values are equal.
-4. The target still has an earlier copy of ours, which is updated.
+4. The target still has an earlier copy of ours, which is updated unless the key is recreated.
 5. Otherwise, the key is a conflict, and both sides keep their values.
 
 A value that has changed on the target need not derive from our copy: the target may have been flushed
@@ -26,7 +27,7 @@ from shoal.cli.network.asking import KeyClient
 from shoal.cli.network.client import Command
 from shoal.cli.tasks import with_grace_period
 from shoal.cli.transfer.comparison import Comparison, Kind
-from shoal.cli.transfer.conflicts import Conflicts
+from shoal.cli.transfer.conflicts import Conflicts, Replace
 from shoal.cli.transfer.dataset import Batch, Value
 from shoal.cli.transfer.journal import Entry, Journal
 from shoal.cli.transfer.key_writer import KeyWriter, read_fingerprint
@@ -77,7 +78,7 @@ class KeyCopier:
         printer: Printer,
         *,
         import_id: str,
-        replace: bool,
+        replace: Replace,
         moves: bool,
     ) -> None:
         self._source = payloads.source
@@ -85,7 +86,8 @@ class KeyCopier:
         self._journal = journal
         self._printer = printer
         self._import_id = import_id
-        self._replace = replace
+        self._replace = replace is not Replace.NONE
+        self._spares_moved = replace is not Replace.ALL
         self._moves = moves
         self._writer = KeyWriter(payloads, journal)
         self._comparison = Comparison(self._source, self._target)
@@ -118,8 +120,9 @@ class KeyCopier:
     async def _copy_batch(self, keys: Sequence[bytes], batch: Batch) -> None:
         """Apply this module's rules to keys. `batch` has those that the source still has."""
         values = batch.values()
+        moved = self._find_moved(keys)
         present = await self._find_present(keys)
-        entries = {key: entry for key, entry in self._journal.find(keys).items() if key in present}
+        entries = self._journal.find(sorted(present - moved))
         self._forget(set(keys) - batch.payloads.keys(), entries)
         intact = await self._find_intact(values, entries)
         absent: list[Value] = []
@@ -132,17 +135,24 @@ class KeyCopier:
                 absent.append(value)
             elif entry and value.key in intact:
                 arrived.append(entry)
-            elif self._may_replace(value, entry):
+            elif value.key not in moved and self._may_replace(value, entry):
                 replaced.append(value)
             else:
                 doubtful.append(value)
         self._journal.put(arrived)
-        created = await self._writer.write(Batch.of(absent), replace=self._replace, is_created=True)
-        doubtful += batch.only(created.existing).values()
+        # If the target refuses EXISTS, all keys seem absent.
+        replace = self._replace and moved.isdisjoint(value.key for value in absent)
+        created = await self._writer.write(Batch.of(absent), replace=replace, is_created=True)
+        for value in batch.only(created.existing).values():
+            (replaced if self._replace and value.key not in moved else doubtful).append(value)
         overwritten = await self._writer.write(Batch.of(replaced), replace=True, is_created=False)
         self._journal.remove(created.unsupported + overwritten.unsupported)
         for value in await self._adopt_equal(doubtful, entries):
             await self._update(value, entries.get(value.key))
+
+    def _find_moved(self, keys: Sequence[bytes]) -> set[bytes]:
+        """Return the keys that must not be overwritten, because the target has the only copy of a move."""
+        return self._journal.moved.among(keys) if self._spares_moved else set()
 
     async def _find_present(self, keys: Sequence[bytes]) -> set[bytes]:
         (exists,) = await self._target.call_each(keys, b"EXISTS")
@@ -223,7 +233,7 @@ class KeyCopier:
     async def _update(self, value: Value, entry: Entry | None) -> None:
         """Update our earlier copy, or else record a conflict."""
         if entry is None or not await self._writer.update(value, entry):
-            self._conflicts.add([value.key])
+            self._conflicts.add([value.key], are_recreated=bool(self._find_moved([value.key])))
             self._journal.remove([value.key])
 
     async def send_large(self, key: bytes) -> None:
@@ -256,14 +266,16 @@ class KeyCopier:
         if not isinstance(type_name, bytes) or type_name not in CHUNKED_TYPES:
             raise _NeedsDumpError("its type cannot be read in chunks")
         stage_value = partial(self._source.on_owner, key, partial(self._stage, key, type_name, name))
+        is_moved = bool(self._find_moved([key]))
         if not await self._find_present([key]):
-            await self._writer.write_staged(await stage_value(), replace=self._replace, is_created=True)
+            replace = self._replace and not is_moved
+            await self._writer.write_staged(await stage_value(), replace=replace, is_created=True)
             return
         value = Value(key, await self._source.read_in_chunks(key))
-        entries = self._journal.find([key])
+        entries = {} if is_moved else self._journal.find([key])
         entry = entries.get(key)
         incarnations = self._target.incarnations
-        if self._may_replace(value, entry):
+        if not is_moved and self._may_replace(value, entry):
             await self._writer.write_staged(await stage_value(), replace=True, is_created=False)
         elif await self._is_equal_in_chunks(value):
             await self._copy_expiries([value], entries)

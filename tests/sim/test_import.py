@@ -15,7 +15,7 @@ from shoal.cli.errors import CliError
 from shoal.cli.network.client import Client
 from shoal.cli.transfer import dataset
 from shoal.cli.transfer.importer import Importer
-from shoal.cli.transfer.journal import open_journal
+from shoal.cli.transfer.journal_files import open_journal
 from shoal.cli.values import chunks
 from shoal.cluster.slots import home_slot, key_slot
 from tests.sim.nodes.cluster import Cluster
@@ -165,7 +165,7 @@ def test_a_key_that_changes_after_its_copy_is_copied_again(scene, rules, journal
     assert scene.source("KEYS", "*") == ["key:3"]
     assert scene.values()[:4] == ["new", "old", "old", "theirs"]
     assert 0 < scene.target("TTL", "key:1") < 2000 < scene.target("TTL", "key:2")
-    assert not list(journals.iterdir())
+    assert not list(journals.glob("*.sqlite"))
 
 
 def test_a_write_just_before_the_transaction_is_not_deleted(scene):
@@ -221,7 +221,7 @@ def test_a_resumed_import_destroys_no_value_of_either_side(scene, options, journ
     assert (report["conflicts"], report["imported_keys"]) == (["key:1"], len(KEYS) - 1)
     assert scene.values()[:3] == ["ours", "theirs", "old"]
     assert scene.source("GET", "key:1") == "old"
-    assert not list(journals.iterdir())
+    assert not list(journals.glob("*.sqlite"))
 
 
 @pytest.mark.parametrize("value", ["small", "large" * 1000], ids=["small", "large"])
@@ -247,7 +247,7 @@ def test_keys_that_are_deleted_after_their_copy_are_named(scene, rules, journals
     scene.source("RENAME", "key:0", "renamed")
     scene.before("delete_copied", delete)
     assert scene.run()["warnings"][-1].endswith("since the copy, such as key:0, key:1.")
-    assert not list(journals.iterdir())
+    assert not list(journals.glob("*.sqlite"))
 
 
 def test_a_write_whose_reply_the_killed_tool_never_saw_is_no_conflict(scene):
@@ -263,8 +263,8 @@ def test_ctrl_c_lets_the_current_batch_finish(scene, journals):
     with pytest.raises(BaseExceptionGroup) as caught:
         scene.run()
     assert caught.group_contains(KeyboardInterrupt)
-    with open_journal(*journals.iterdir()) as journal:
-        (entries,) = journal.batches()
+    with open_journal(*journals.glob("*.sqlite"), None) as journal:
+        (entries,) = journal.batches_of_earlier_runs()
     assert [bool(entry.incarnation) for entry in entries] == [True] * len(KEYS)
 
 
@@ -279,7 +279,7 @@ def test_the_journal_of_release_0_5_is_resumed(scene, journals):
     """It has only the table of keys."""
     scene.before("confirm", kill)
     scene.run_until_killed()
-    (path,) = journals.iterdir()
+    (path,) = journals.glob("*.sqlite")
     path.unlink()
     digest = sha1(b"\x00\x03old").hexdigest()
     with closing(sqlite3.connect(path)) as database, database:
@@ -295,8 +295,8 @@ def test_the_journal_of_release_0_5_is_resumed(scene, journals):
 def test_a_journal_that_is_in_use_or_damaged_stops_the_import(scene, journals):
     scene.before("confirm", kill)
     scene.run_until_killed()
-    (path,) = journals.iterdir()
-    with open_journal(path), pytest.raises(CliError, match="already running"):
+    (path,) = journals.glob("*.sqlite")
+    with open_journal(path, None), pytest.raises(CliError, match="already running"):
         scene.run()
     path.write_text("damaged" * 1000)
     with pytest.raises(CliError, match="cannot use the import's journal"):

@@ -4,36 +4,18 @@ from __future__ import annotations
 
 import pytest
 
-from shoal.cli.transfer import verifier
 from shoal.cli.transfer.dataset import Dataset
 from tests.cli.conftest import shoal
-from tests.processes.nodes import running_node
 
 pytestmark = pytest.mark.processes
 
 
-@pytest.fixture(scope="module")
-def started(tmp_path_factory):
-    home = tmp_path_factory.mktemp("servers")
-    with running_node(home / "a") as a, running_node(home / "b") as b:
-        yield a, b
-
-
-@pytest.fixture
-def servers(started, monkeypatch, tmp_path):
-    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
-    monkeypatch.setattr(verifier, "_RECHECK_PAUSES_SECONDS", (0, 0))
-    for node in started:
-        node.ask("FLUSHALL")
-    return started
-
-
-def test_database_0_is_read_although_info_lists_none(servers, monkeypatch):
+def test_database_0_is_read_although_info_lists_none(pair, monkeypatch):
     async def list_none(side):
         await side.reload()
         return {}
 
-    a, b = servers
+    a, b = pair
     a.ask("MSET", "one", 1, "two", 2)
     monkeypatch.setattr(Dataset, "count_keys", list_none)
     compared = shoal("compare", a.address, b.address, "--json")
@@ -46,8 +28,8 @@ def test_database_0_is_read_although_info_lists_none(servers, monkeypatch):
 
 
 @pytest.mark.parametrize("options", [(), ("--match", "usr:*")])
-def test_a_run_that_sees_no_key_warns(servers, options):
-    a, b = servers
+def test_a_run_that_sees_no_key_warns(pair, options):
+    a, b = pair
     if options:
         a.ask("SET", "user:1", "ada")
     for command in (("compare", a.address, b.address), ("import", b.address, "--from", a.address)):
@@ -56,8 +38,8 @@ def test_a_run_that_sees_no_key_warns(servers, options):
         assert (done.status, "no key" in warning.lower(), "--match" in warning) == (0, True, bool(options))
 
 
-def test_several_patterns_add_up(servers):
-    a, b = servers
+def test_several_patterns_add_up(pair):
+    a, b = pair
     a.ask("MSET", "user:1", 1, "user:2", 2, "order:1", 3, "cache:2", 4)
     patterns = ("--match", "user:*", "--match", "[^c]*:1", "--json")
     assert shoal("compare", a.address, b.address, *patterns).document["different_keys"] == 3

@@ -98,7 +98,7 @@ def test_import_overwrites_a_different_value_only_with_replace(
     ask(owner_of(addresses, "key:7"), "SET", "key:7", "older")
     stopped = shoal("import", addresses[0], "--from", outside)
     assert stopped.status == redis_cli("import", addresses[0], "--cluster-from", outside)[0] == 1
-    assert "key:7" in stopped.out and "--replace" in stopped.out
+    assert "key:7" in stopped.out and "another value" in stopped.out
     assert ask(owner_of(addresses, "key:7"), "GET", "key:7") == "older"
     assert (ask(outside, "DBSIZE"), ask(outside, "GET", "key:7")) == (1, "value of key:7")
     assert shoal("import", addresses[0], "--from", outside, "--replace").status == 0

@@ -1,0 +1,163 @@
+"""Find and open the journal of an import, whatever address or pattern its earlier runs had.
+
+A pair of databases has up to three kinds of files, whose names are hashes:
+
+- NAME.sqlite has the entries. NAME stands for one node ID of each side, or a standalone server's run ID.
+- NAME.moved has the moved keys.
+- OTHER.alias contains NAME. A restart changes a run ID, so a standalone server is also known by its address.
+"""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, closing, contextmanager, suppress
+from dataclasses import dataclass
+from hashlib import sha256
+from itertools import product
+from pathlib import Path
+from typing import NamedTuple
+
+from shoal.cli.errors import CliError
+from shoal.cli.transfer.journal import Journal
+from shoal.cli.transfer.moved_keys import MovedKeys
+from shoal.cli.transfer.selection import ALL_KEYS, Selection
+
+_LOCK_SECONDS = 60
+"""How long to wait while another import writes its moved keys."""
+
+
+class _LockedError(CliError):
+    """Another import has the journal."""
+
+
+class Names(NamedTuple):
+    """What identifies one side."""
+
+    ids: Sequence[str]
+    """The IDs of a cluster's nodes, or the run ID of a standalone server."""
+    address: str | None = None
+
+    @property
+    def preferred(self) -> list[str]:
+        return [self.ids[0], *filter(None, [self.address])]
+
+
+@dataclass(frozen=True, slots=True)
+class JournalFiles:
+    """The files of one import. Without a folder, they are temporary."""
+
+    folder: Path | None
+    source: Names
+    target: Names
+    databases: tuple[int, int]
+    selection: Selection
+
+    @property
+    def import_id(self) -> str:
+        return self._import_id(self.source.ids[0], self.selection)
+
+    @contextmanager
+    def open(self) -> Iterator[Journal]:
+        """Open and lock the journal.
+
+        All patterns share one journal. An import that finds it in use keeps one for its own patterns.
+        """
+        if self.folder is None:
+            with _open_moved(None) as moved, open_journal(None, moved) as journal:
+                yield journal
+            return
+        shared = self._find_shared(self.folder)
+        for alias in self._preferred_paths(self.folder):
+            if alias != shared:
+                alias.with_suffix(".alias").write_text(shared.stem)
+        by_id = _first_existing(self._paths(self.folder, self.source.ids, self.target.ids))
+        with (
+            _open_moved(shared.with_suffix(".moved")) as moved,
+            self._open_entries(self.folder, by_id, moved) as journal,
+        ):
+            yield journal
+
+    @contextmanager
+    def _open_entries(self, folder: Path, shared: Path, moved: MovedKeys) -> Iterator[Journal]:
+        if not self.selection.patterns:
+            with open_journal(shared, moved) as journal:
+                yield journal
+            return
+        own = _first_existing(self._paths(folder, self.source.ids, self.target.ids, self.selection))
+        with ExitStack() as files:
+            journal = files.enter_context(open_journal(own, moved))
+            if journal.is_empty:
+                with suppress(_LockedError):
+                    journal = files.enter_context(open_journal(shared, moved))
+            yield journal
+
+    def _find_shared(self, folder: Path) -> Path:
+        by_id = self._paths(folder, self.source.ids, self.target.ids)
+        aliases = [path.with_suffix(".alias") for path in (*by_id, *self._preferred_paths(folder))]
+        by_alias = [folder / f"{Path(path.read_text()).stem}.sqlite" for path in aliases if path.exists()]
+        return next(filter(_is_in_use, (*by_id, *by_alias)), by_id[0])
+
+    def _preferred_paths(self, folder: Path) -> list[Path]:
+        return self._paths(folder, self.source.preferred, self.target.preferred)
+
+    def _paths(
+        self, folder: Path, sources: Sequence[str], targets: Sequence[str], selection: Selection = ALL_KEYS
+    ) -> list[Path]:
+        names = [
+            f"{self._import_id(source, selection)}/{target}" for source, target in product(sources, targets)
+        ]
+        return [folder / f"{sha256(name.encode()).hexdigest()[:16]}.sqlite" for name in names]
+
+    def _import_id(self, source: str, selection: Selection) -> str:
+        patterns = sorted(pattern.hex() for pattern in selection.patterns)
+        return "/".join([source, *map(str, self.databases), *patterns])
+
+
+def _first_existing(paths: Sequence[Path]) -> Path:
+    return next(filter(Path.exists, paths), paths[0])
+
+
+def _is_in_use(journal: Path) -> bool:
+    return journal.exists() or journal.with_suffix(".moved").exists()
+
+
+@contextmanager
+def open_journal(path: Path | None, moved: MovedKeys) -> Iterator[Journal]:
+    """Open and lock a file of entries, and delete it if it ends up empty."""
+    is_empty = False
+    try:
+        with _connect(path, timeout=0) as database:
+            journal = Journal(database, moved, path)
+            try:
+                yield journal
+            finally:
+                is_empty = journal.is_empty
+    finally:
+        if path and is_empty:
+            path.unlink(missing_ok=True)
+
+
+@contextmanager
+def _open_moved(path: Path | None) -> Iterator[MovedKeys]:
+    with _connect(path, timeout=_LOCK_SECONDS) as database:
+        yield MovedKeys(database)
+
+
+@contextmanager
+def _connect(path: Path | None, *, timeout: float) -> Iterator[sqlite3.Connection]:
+    try:
+        with closing(sqlite3.connect(path or "", timeout=timeout)) as database:
+            yield database
+    except sqlite3.DatabaseError as problem:
+        code = getattr(problem, "sqlite_errorcode", 0) & 0xFF  # the other bits have details
+        if code == sqlite3.SQLITE_BUSY:
+            raise _LockedError("the same import is already running; wait for it to end") from problem
+        if code in (sqlite3.SQLITE_FULL, sqlite3.SQLITE_IOERR):
+            variable = "XDG_STATE_HOME" if path else "TMPDIR"
+            advice = f"Make room, or set {variable} to a folder with more, and move the journals there."
+        else:
+            advice = "Delete it if it is damaged."
+        raise CliError(
+            f"cannot use the import's journal, {path or 'a temporary file'}: {problem}", [advice]
+        ) from problem
