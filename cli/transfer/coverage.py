@@ -16,6 +16,7 @@ def warn_of_no_key(place: str, printer: Printer, *, has_pattern: bool) -> None:
 
 async def warn_of_unlisted_databases(side: Dataset, printer: Printer) -> None:
     """Warn if INFO lists no database although database 0 has keys. Others may then have some too."""
+    await side.select(0)  # it may lack the one that was selected last
     if not await side.count_keys() and await has_keys(side, 0):
         printer.warning(
             f"INFO lists no database on {side.cluster.seed}. If you use one above 0, name it in the URL."
