@@ -10,6 +10,7 @@ from functools import partial
 
 from shoal.cli.commands.add_node import run_add_node
 from shoal.cli.commands.del_node import run_del_node
+from shoal.cli.commands.restore_shard import fair_share, restore_shard
 from shoal.cli.console.output import Printer, confirm
 from shoal.cli.console.wording import count
 from shoal.cli.diagnosis.plans import warn_of_new_cluster
@@ -21,9 +22,12 @@ from shoal.cli.migration.key_mover import MigrateOptions
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Credentials, Links, connected, open_links
 from shoal.cli.observe.cluster_poll import poll_from_view
+from shoal.cli.repair.advice import manual_steps, outage_advice, outage_problem
 from shoal.cli.repair.existing_cluster import ExistingCluster, find_existing_cluster
+from shoal.cli.repair.lost_shards import Shape, missing_shards, nodes_without_shard, unexplained_outsiders
 from shoal.cli.repair.rejoin import make_idle_primaries_replicas, wait_for_nodes
 from shoal.cli.repair.reset_seed import refuse_if_still_member
+from shoal.cli.repair.successors import parse_shards
 from shoal.cli.tasks import for_each
 from shoal.cli.topology.creation import form_cluster, not_empty_error, read_candidate, require_empty
 from shoal.cli.topology.discovery import Cluster, open_cluster, read_node
@@ -69,10 +73,13 @@ async def run_create(
     plan_cluster(addresses, replicas)  # refuse an impossible request before connecting
     started = time.monotonic()
     per_primary = None if single_shard else replicas
-    existing = await _find_existing(addresses, per_primary, credentials, printer) if if_needed else None
+    existing = None
+    if if_needed:
+        existing = await _find_existing(addresses, per_primary, credentials, printer, yes=yes)
     members = addresses
     if existing is not None:
-        members = await _complete_existing(existing, credentials, printer, yes=yes)
+        shape = Shape(len(addresses) // (replicas + 1), replicas + 1)
+        members = await _complete_existing(existing, shape, credentials, printer, yes=yes)
     async with open_links(members, credentials) as links:
         if existing is None:
             shards = await _plan({address: links[address] for address in addresses}, per_primary, printer)
@@ -139,7 +146,12 @@ async def _serves(cluster: Cluster) -> bool:
 
 
 async def _find_existing(
-    addresses: Sequence[Address], replicas: int | None, credentials: Credentials, printer: Printer
+    addresses: Sequence[Address],
+    replicas: int | None,
+    credentials: Credentials,
+    printer: Printer,
+    *,
+    yes: bool,
 ) -> ExistingCluster | None:
     """Wait for the nodes, and return their cluster if it exists. Raises CliError if it does not serve."""
     async with aclosing(StartingNodes(addresses, credentials)) as listed:
@@ -148,14 +160,13 @@ async def _find_existing(
         return None
     for stranger in existing.strangers:
         raise not_empty_error(stranger, stranger.keys)
-    seed = existing.view.seed
     if not existing.serves:
-        names = ", ".join(str(node.address) for node, _ in existing.replacements)
-        problem = f"{names} has not rejoined it" if names else "does not serve"
-        raise CliError(
-            f"the cluster of {seed} exists, but {problem}",
-            [*listed.absent.values(), *existing.advice(), f"See shoal why cluster {seed}"],
-        )
+        lines = [*listed.absent.values(), *outage_advice(existing)]
+        if existing.replacements and yes and not existing.replaces_nodes:
+            lines.append("Once the cluster serves, another run adds the empty nodes.")
+        else:
+            lines += manual_steps(existing)
+        raise CliError(outage_problem(existing), [*lines, f"See shoal why cluster {existing.view.seed}"])
     printer.step("These nodes are one cluster already: waiting until it serves...")
     for address, reason in listed.absent.items():
         printer.warning(f"The cluster serves without {address}: {reason}")
@@ -163,15 +174,14 @@ async def _find_existing(
 
 
 async def _complete_existing(
-    existing: ExistingCluster, credentials: Credentials, printer: Printer, *, yes: bool
+    existing: ExistingCluster, shape: Shape, credentials: Credentials, printer: Printer, *, yes: bool
 ) -> list[Address]:
-    """Replace the members that have lost their disks, and warn of other outsiders. Returns the members.
-
-    A single shard and a self-managing cluster replace nodes by themselves.
-    """
-    may_replace = yes and not (existing.is_single_shard or existing.view.nodes[0].is_self_managing)
-    if may_replace and existing.is_settled and existing.replacements:
+    """Replace the members that have lost their disks, and warn of other outsiders. Returns the members."""
+    if yes and not existing.replaces_nodes and existing.is_settled and existing.replacements:
+        in_new_shards = await _restore_shards(existing, shape, credentials, printer)
         for node, lost in existing.replacements:
+            if node.id in in_new_shards:
+                continue
             try:
                 await _replace_lost_node(existing.view.seed, node.address, lost.id, credentials, printer)
             except CliError as failure:
@@ -181,9 +191,31 @@ async def _complete_existing(
             existing = find_existing_cluster(await listed.read()) or existing
     for node in existing.outsiders:
         printer.warning(f"{node.address} is not a member, and the cluster serves without it.")
-    for line in existing.advice():
+    spare = []
+    if existing.outsiders and not existing.replaces_nodes:
+        spare = await _nodes_without_shard(existing, credentials) + unexplained_outsiders(existing)
+    for line in manual_steps(existing, missing_shards(existing, spare, shape)):
         printer.warning(line)
     return [node.address for node in existing.view.nodes]
+
+
+async def _restore_shards(
+    existing: ExistingCluster, shape: Shape, credentials: Credentials, printer: Printer
+) -> set[str]:
+    """Restore the shards whose nodes have all lost their disks. Returns the new IDs of those nodes."""
+    new_shards = missing_shards(existing, await _nodes_without_shard(existing, credentials), shape)
+    for nodes in new_shards:
+        try:
+            await restore_shard(existing, nodes, fair_share(existing, new_shards), credentials, printer)
+        except CliError as failure:
+            printer.warning(f"The shard of {nodes[0].address} is not restored yet: {failure}")
+    return {node.id for nodes in new_shards for node in nodes}
+
+
+async def _nodes_without_shard(existing: ExistingCluster, credentials: Credentials) -> list[LiveNode]:
+    async with connected(existing.view.seed, credentials) as link:
+        (reply,) = await link.call_many([("CLUSTER", "SHARDS")])
+    return nodes_without_shard(existing, parse_shards(reply))
 
 
 async def _replace_lost_node(

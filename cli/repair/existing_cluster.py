@@ -12,13 +12,14 @@ from functools import cached_property
 
 from shoal.cli.diagnosis import root_cause
 from shoal.cli.diagnosis.finding import Finding
-from shoal.cli.diagnosis.reachability import best_replica, is_held_failed
+from shoal.cli.diagnosis.reachability import is_held_failed
 from shoal.cli.diagnosis.rules import diagnose
+from shoal.cli.network.addresses import Address
 from shoal.cli.observe.cluster_poll import ClusterPoll, poll_from_view
 from shoal.cli.observe.events import NodeEvent
 from shoal.cli.topology.conditions import InfoByNode
 from shoal.cli.topology.liveness import is_down
-from shoal.cli.topology.lost_nodes import is_alone, is_former_identity, known_ids, takeover_advice
+from shoal.cli.topology.lost_nodes import is_alone, is_former_identity, known_ids
 from shoal.cli.topology.readiness import sees_whole_cluster
 from shoal.cli.topology.views import LiveNode, NodeEntry, Topology
 from shoal.cluster.slots import SLOT_COUNT
@@ -35,15 +36,35 @@ class ExistingCluster:
     """The rules need these and `states` only to explain an outage. Both are by node ID."""
 
     @cached_property
-    def _poll(self) -> ClusterPoll:
+    def poll(self) -> ClusterPoll:
         poll = poll_from_view(self.view, self.states, events=self.events)
         for node, entry in self.replacements:
             poll.members[entry.id].other_node_id = node.id
+        for entry in self.unread:
+            if entry.hostname:
+                poll.members[entry.id].announced = Address(entry.hostname, entry.port)
         return poll
+
+    def name_of(self, entry: NodeEntry) -> str:
+        """Name a member that does not answer. Its last IP address may mean nothing to the user."""
+        for node, lost in self.replacements:
+            if lost.id == entry.id:
+                return str(node.address)
+        return str(Address(entry.hostname, entry.port) if entry.hostname else self.poll.members[entry.id])
 
     @property
     def is_single_shard(self) -> bool:
         return self.view.nodes[0].has_single_shard_directive
+
+    @property
+    def replaces_nodes(self) -> bool:
+        """Whether the cluster replaces lost nodes by itself."""
+        return self.is_single_shard or self.view.nodes[0].is_self_managing
+
+    @property
+    def owner_ids(self) -> set[str]:
+        """The members that have slots, listed or not."""
+        return {entry.id for entry in self.view.nodes[0].view if entry.ranges}
 
     @property
     def unread(self) -> list[NodeEntry]:
@@ -82,6 +103,22 @@ class ExistingCluster:
         ]
 
     @property
+    def lost(self) -> list[NodeEntry]:
+        """The failed members whose place an empty node has taken."""
+        return [entry for entry in self.down if entry.id in self._replaced_ids and self._has_failed(entry)]
+
+    @property
+    def missing(self) -> list[NodeEntry]:
+        """The members that are down, and may still have their data."""
+        return [entry for entry in self.down if entry.id not in self._replaced_ids]
+
+    @cached_property
+    def _replaced_ids(self) -> set[str]:
+        replaced = {entry.id for _, entry in self.replacements}
+        # Without a host name, Redis keeps nothing that would tell which node has taken the address.
+        return replaced | {entry.id for entry in self.view.displaced if self.outsiders and not entry.hostname}
+
+    @property
     def may_have_unnoticed_losses(self) -> bool:
         """Whether an outsider may yet turn out to have been one of the unread members."""
         explained = {node.id for node, _ in self.replacements}
@@ -91,12 +128,12 @@ class ExistingCluster:
     def needs_operator(self) -> bool:
         """Whether slots wait only for nodes that have lost their disks, so that waiting cannot help."""
         replaced = {entry.id for _, entry in self.replacements}
-        lost_owners = {owner.id for owner in self._poll.owners if owner.id in replaced}
+        lost_owners = {owner.id for owner in self.poll.owners if owner.id in replaced}
         if not lost_owners:
             return False
         return any(
             lost_owners.intersection(each.nodes) and replaced.issuperset(each.last_resort.gives_up)
-            for each in self._outages()
+            for each in self.outages()
             if each.last_resort and each.cause != "election"  # the next attempt may succeed
         )
 
@@ -113,32 +150,12 @@ class ExistingCluster:
         return all(self._has_failed(entry) and entry.id not in followed for _, entry in self.replacements)
 
     def _has_failed(self, entry: NodeEntry) -> bool:
-        return is_held_failed(self._poll, entry.id)
+        return is_held_failed(self.poll, entry.id)
 
-    def _outages(self) -> list[Finding]:
+    def outages(self) -> list[Finding]:
         """Return the root causes for which the cluster does not serve."""
-        findings = root_cause.rank(self._poll, diagnose(self._poll))
+        findings = root_cause.rank(self.poll, diagnose(self.poll))
         return [each for each in findings if each.can_stop_cluster and not each.is_symptom]
-
-    def advice(self) -> list[str]:
-        """Return the manual steps that end an outage, add the outsiders, and remove the lost members."""
-        seed = self.view.seed
-        replaced = {entry.id for _, entry in self.replacements}
-        # Without a host name, Redis keeps nothing that would tell which node has taken the address.
-        replaced |= {entry.id for entry in self.view.displaced if self.outsiders and not entry.hostname}
-        lost = [entry for entry in self.down if entry.id in replaced and self._has_failed(entry)]
-        lines = [] if self.serves else list(map(str, self._outages()))
-        for entry in lost:
-            member = self._poll.members[entry.id]
-            if member.slots and best_replica(self._poll, member):
-                lines.append(takeover_advice(entry))
-        for node in self.outsiders:
-            if obstacle := node.cluster_info.get("cluster_rejoin_obstacle"):
-                lines.append(f"{node.address} refuses to rejoin: {obstacle}.")
-            role = "" if node.is_witness else " --replica"
-            lines.append(f"Add the empty node: shoal add-node {node.address} {seed}{role}")
-        lines += [f"Then remove the lost one: shoal del-node {seed} {entry.id}" for entry in lost]
-        return lines
 
 
 def find_existing_cluster(nodes: Sequence[LiveNode]) -> ExistingCluster | None:

@@ -110,6 +110,12 @@ async def _reconnect(
 
 def _describe_waits(listed: StartingNodes, existing: ExistingCluster | None) -> dict[Address, str]:
     waits = {address: f"Waiting for {address}: {reason}" for address, reason in listed.absent.items()}
+    if existing is not None and not (existing.serves or listed.absent):
+        for entry in existing.missing:
+            if entry.ranges and not existing.outsiders:  # an outsider may turn out to be this member
+                waits[entry.address] = (
+                    f"Waiting for {existing.name_of(entry)}, which has slots but is down..."
+                )
     if existing is not None and existing.is_single_shard and existing.down:
         for node in existing.outsiders:
             waits[node.address] = (

@@ -9,8 +9,8 @@ import pytest
 from shoal.cli.errors import CliError
 from tests.sim.conditions.asking import run_line
 from tests.sim.nodes.cluster import NODE_TIMEOUT_MS, Cluster, tag_of
-from tests.sim.nodes.node import Node
-from tests.sim.nodes.tool import run_tool
+from tests.sim.nodes.node import PORT, Node
+from tests.sim.nodes.tool import ToolKilled, run_tool
 from tests.sim.reruns.harness import Invocation, address, check_converges, end_state
 
 KEY = tag_of(0)
@@ -34,12 +34,35 @@ def wipe(node: Node) -> None:
     node.start()
 
 
+def name_nodes(cluster: Cluster) -> None:
+    for number, node in enumerate(cluster.nodes):
+        node._directives["cluster_announce_hostname"] = f"node-{number}"
+        cluster.ask(node, "CONFIG", "SET", "cluster-announce-hostname", f"node-{number}")
+
+
+def shard_sizes(cluster: Cluster) -> list[int]:
+    owners = (node.view.myself for node in cluster.nodes if node.view.myself.owns_slots)
+    return sorted(1 + len(owner.replicas) for owner in owners)
+
+
+def give_up_shard(cluster: Cluster) -> Invocation:
+    """Wipe the second shard, and run the advised repair. Returns the command that has failed before it."""
+    for node in cluster.shards[1]:
+        wipe(node)
+    command = create(cluster, "--replicas", 1)
+    with pytest.raises(CliError, match="have not rejoined") as caught:
+        command.run()
+    assert run_line(cluster, advised_command(caught.value)) == 0
+    return command
+
+
 def replica_count(cluster: Cluster) -> int:
     return sum(node.view.myself.is_replica for node in cluster.alive)
 
 
 def advised_command(failure: CliError) -> str:
-    return "shoal " + failure.details[0].partition(": shoal ")[2]
+    (command,) = (line.strip() for line in failure.details if line.startswith("  shoal "))
+    return command
 
 
 def test_create_converges():
@@ -106,9 +129,7 @@ def test_the_advice_comes_soon_and_keeps_the_keys_if_a_primary_loses_its_disk_wh
     lost_shards, how, swaps_addresses
 ):
     cluster = Cluster(0, (1, 1, 1), appendonly=True, cluster_resolve_hostnames=True)
-    for number, node in enumerate(cluster.nodes):
-        node._directives["cluster_announce_hostname"] = f"node-{number}"
-        cluster.ask(node, "CONFIG", "SET", "cluster-announce-hostname", f"node-{number}")
+    name_nodes(cluster)
     cluster.ask(cluster.nodes[0], "SET", KEY, 1)
     cluster.run(2000)
     if how == "shut down":
@@ -125,7 +146,7 @@ def test_the_advice_comes_soon_and_keeps_the_keys_if_a_primary_loses_its_disk_wh
         node.start()
 
     started_ms = cluster.scheduler.now
-    with pytest.raises(CliError, match="has not rejoined") as caught:
+    with pytest.raises(CliError, match="not rejoined") as caught:
         create(cluster).run()
     assert cluster.scheduler.now - started_ms < 10 * NODE_TIMEOUT_MS
     assert run_line(cluster, advised_command(caught.value)) == 0
@@ -160,7 +181,7 @@ def test_a_lost_shard_fails_at_once_and_its_advice_works():
     for node in cluster.shards[2]:
         wipe(node)
     started_ms = cluster.scheduler.now
-    with pytest.raises(CliError, match="has not rejoined") as caught:
+    with pytest.raises(CliError, match="not rejoined") as caught:
         create(cluster).run()
     assert cluster.scheduler.now - started_ms < 5000
     assert run_line(cluster, advised_command(caught.value)) == 0
@@ -216,7 +237,7 @@ def test_a_stopped_replica_with_the_last_copy_is_to_be_started(monkeypatch):
     wipe(primary)
     with pytest.raises(CliError) as caught:
         create(cluster).run()
-    assert "Start it" in str(caught.value.details)
+    assert f"Start {address(replica)}, and run this again." in caught.value.details
     warnings = str(run_tool(cluster, "check")[1]["warnings"])
     assert "del-node" not in warnings
     assert "TAKEOVER" not in warnings
@@ -246,7 +267,77 @@ def test_the_advised_failover_works_at_any_time_with_the_timeouts_of_compose(del
     cluster.nodes[0].storage.files.clear()
     for node in cluster.nodes:
         node.start()
-    with pytest.raises(CliError, match="has not rejoined") as caught:
+    with pytest.raises(CliError, match="not rejoined") as caught:
         create(cluster).run()
     cluster.run(delay_ms)
     assert run_line(cluster, advised_command(caught.value)) == 0
+
+
+def test_the_advice_names_an_unlisted_shard_by_host_name_and_first_says_to_start_it(monkeypatch):
+    monkeypatch.setattr("shoal.cli.repair.rejoin.START_TIMEOUT", 5)
+    cluster = Cluster(0, (0, 0, 1))
+    name_nodes(cluster)
+    cluster.run(2000)
+    for node in cluster.shards[2]:
+        node.kill()
+    with pytest.raises(CliError) as caught:
+        Invocation(cluster, "create", [address(cluster.nodes[1]), "--if-needed", "--yes"]).run()
+    cause, remedy, *last_resort, _ = caught.value.details
+    assert cause.startswith(f"node-2:{PORT} ")
+    assert remedy == f"Start node-2:{PORT} and node-3:{PORT}, and run this again."
+    assert last_resort[-1].startswith("  shoal fix ")
+    assert max(map(len, caught.value.details)) <= 100
+
+
+@pytest.mark.parametrize("directives", [{}, {"cluster_durable_replicas": 1}], ids=["default", "durable"])
+def test_a_shard_that_has_lost_all_disks_is_restored(directives):
+    cluster = Cluster(0, (1, 1, 1), **directives)
+    cluster.ask(cluster.nodes[0], "SET", KEY, 1)
+    warnings = give_up_shard(cluster).run()["warnings"]
+    assert warnings[-1].endswith("has 5461 slots again.")
+    assert shard_sizes(cluster) == [2, 2, 2]
+    assert all(len(node.view.nodes) == 6 for node in cluster.nodes)
+    assert cluster.ask(cluster.nodes[0], "GET", KEY) == "1"
+
+
+@pytest.mark.parametrize("step", [b"REPLICATE", b"MIGRATESLOTS", b"FORGET"], ids=bytes.decode)
+def test_an_interrupted_restoration_of_a_shard_is_finished(step):
+    cluster = Cluster(0, (1, 1, 1))
+    command = give_up_shard(cluster)
+    with pytest.raises((ToolKilled, BaseExceptionGroup)):
+        command.run(kill_after=lambda sent: step in sent)
+    command.run()
+    cluster.run(2 * NODE_TIMEOUT_MS)
+    assert shard_sizes(cluster) == [2, 2, 2]
+    assert cluster.shards[1][0].view.myself.slot_count == 5461
+    assert all(len(node.view.nodes) == 6 for node in cluster.nodes)
+
+
+def test_a_restored_shard_gets_no_keys_until_the_advised_command_has_run():
+    cluster = Cluster(0, (1, 1, 1))
+    command = give_up_shard(cluster)
+    for slot in range(0, 16384, 1000):
+        cluster.ask(cluster.owner_of(slot), "SET", tag_of(slot), 1)
+    advice = command.run()["warnings"][-1]
+    primary = cluster.shards[1][0]
+    assert (shard_sizes(cluster), cluster.ask(primary, "DBSIZE")) == ([2, 2, 2], 0)
+    assert run_line(cluster, advice.partition(": ")[2]) == 0
+    assert primary.view.myself.slot_count >= 5461
+
+
+def test_without_yes_the_printed_commands_restore_a_shard():
+    cluster = Cluster(0, (1, 1, 1))
+    command = give_up_shard(cluster)
+    arguments = [word for word in command.arguments if word != "--yes"]
+    for line in replace(command, arguments=arguments).run()["warnings"]:
+        if ": shoal " in line:
+            assert run_line(cluster, line.partition(": ")[2]) == 0
+    assert shard_sizes(cluster) == [2, 2, 2]
+
+
+def test_two_lost_nodes_of_different_shards_do_not_undo_a_change_of_shape():
+    cluster = Cluster(0, (2, 2), cluster_replicas_vote=True)
+    wipe(cluster.shards[0][0])
+    wipe(cluster.shards[1][1])
+    create(cluster, "--replicas", 1).run()
+    assert shard_sizes(cluster) == [3, 3]

@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import re
+
 import pytest
 
 from shoal.cli.errors import CliError
+from tests.sim.conditions.asking import run_line
 from tests.sim.nodes.cluster import Cluster
 from tests.sim.nodes.node import Node
 from tests.sim.nodes.tool import run_tool
@@ -66,9 +69,11 @@ def test_create_says_why_a_node_does_not_rejoin() -> None:
 def test_create_and_check_advise_a_takeover_if_only_a_replica_is_left() -> None:
     shard = LosingShard()
     shard.wipe(shard.nodes[0]), shard.wipe(shard.nodes[1])
-    assert "CLUSTER FAILOVER TAKEOVER" in refusal(shard, "--if-needed")
+    (command,) = re.findall(r"^  (shoal .*)", refusal(shard, "--if-needed"), re.MULTILINE)
     status, report = run_tool(shard, "check")
     assert status == 1 and "CLUSTER FAILOVER TAKEOVER" in str(report["availability"])
+    assert run_line(shard, command) == 0
+    assert shard.nodes[2].view.myself.owns_slots and key_count(shard.nodes[2]) == 1
 
 
 @pytest.mark.parametrize("witness", [False, True], ids=["replica", "witness"])
