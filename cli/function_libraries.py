@@ -5,24 +5,24 @@ from __future__ import annotations
 from shoal.cli.console.output import Printer, text_of
 from shoal.cli.console.wording import count
 from shoal.cli.errors import ReplyError
-from shoal.cli.network.client import Client
 from shoal.cli.settings.libraries import send_library
 from shoal.cli.settings.reading import read_libraries, reason_of
 from shoal.cli.topology.discovery import Cluster
+from shoal.cli.transfer.router import Router
 
 _CONFLICT = "the target has another of that name; run again with --replace to overwrite it"
 
 
-async def copy_libraries(source: Client, cluster: Cluster, printer: Printer, *, replace: bool) -> bool:
+async def copy_libraries(source: Router, cluster: Cluster, printer: Printer, *, replace: bool) -> bool:
     """Copy the source's function libraries to the cluster.
 
     Returns False if one is left out. The source keeps them, because all its databases share them.
     """
     try:
-        libraries = await read_libraries(source)
+        libraries = await source.on_any_primary(read_libraries)
     except ReplyError as error:
         if error.code == "NOPERM":  # any other error means a server without functions
-            printer.warning(f"Any function libraries of {source.address} are left out: {error}")
+            printer.warning(f"Any function libraries of {source.cluster.seed} are left out: {error}")
         return True
     copied = 0
     for name, code in libraries.items():

@@ -23,6 +23,7 @@ from shoal.cli.network.replies import Reply
 from shoal.cli.network.snapshot_download import receive_snapshot
 from shoal.cli.snapshot_server import open_snapshot_server
 from shoal.cli.topology.discovery import Cluster, expect_list
+from shoal.cli.transfer.retries import raise_outage
 
 _CREATE = b"FT.CREATE"
 _ALIAS = b"FT.ALIASADD"
@@ -207,7 +208,8 @@ class IndexCopier:
         """Copy all definitions and dictionaries from the source of an import, Shoal or Redis."""
         try:
             definitions = await read_definitions(source)
-        except ReplyError:
+        except ReplyError as error:
+            raise_outage(error)
             definitions = await self._read_from_redis(source, credentials)
         await self.copy(definitions, database)
         await self.copy_dictionaries(source, database)
@@ -238,6 +240,7 @@ class IndexCopier:
     async def _read_from_redis(self, source: Client, credentials: Credentials) -> Definitions:
         """Read a Redis server's index definitions from its snapshot. FT.INFO omits aliases and options."""
         (listed,) = await source.call_many([("FT._LIST",)])
+        raise_outage(listed)
         if isinstance(listed, ReplyError) and listed.code == "NOPERM":
             self.note_missed(f"Any search indexes of {source.address} are left out: {listed}")
         if not isinstance(listed, list) or not listed:

@@ -12,10 +12,11 @@ from shoal.cli.migration.progress import progress_for
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import CALL_TIMEOUT, Credentials
 from shoal.cli.transfer.comparison import Kind
-from shoal.cli.transfer.coverage import warn_of_no_key, warn_of_unlisted_databases
-from shoal.cli.transfer.dataset import Dataset, open_source
+from shoal.cli.transfer.coverage import warn_of_no_key
+from shoal.cli.transfer.dataset import Dataset
 from shoal.cli.transfer.scan import count_matching
 from shoal.cli.transfer.selection import Selection
+from shoal.cli.transfer.sources import open_source
 from shoal.cli.transfer.verifier import Finding, Findings, list_unmatched, verify
 
 _DESCRIPTIONS = {
@@ -42,8 +43,8 @@ async def run_compare(first: Side, second: Side, printer: Printer, *, patterns: 
     findings = Findings()
     selection = Selection(tuple(patterns))
     async with (
-        open_source(first.address, first.credentials) as cluster_a,
-        open_source(second.address, second.credentials) as cluster_b,
+        open_source(first.address, first.credentials, first.timeout_ms) as cluster_a,
+        open_source(second.address, second.credentials, second.timeout_ms) as cluster_b,
     ):
         printer.step(f"Comparing {first.address} (A) with {second.address} (B)")
         a = Dataset(cluster_a, "A", CALL_TIMEOUT + first.timeout_ms / 1000)
@@ -69,9 +70,6 @@ async def run_compare(first: Side, second: Side, printer: Printer, *, patterns: 
                     await list_unmatched(a, Kind.ONLY_IN_A, selection, findings)
                 else:
                     await list_unmatched(b, Kind.ONLY_IN_B, selection, findings)
-        if findings.compared and not named:
-            for side in (a, b):
-                await warn_of_unlisted_databases(side, printer)
     if not findings.compared:
         warn_of_no_key("A or B", printer, has_pattern=bool(patterns))
     _report(findings, printer, shows_databases=not named and any(pairs))

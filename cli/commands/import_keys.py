@@ -6,6 +6,7 @@ import secrets
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from tempfile import TemporaryFile
 
@@ -29,16 +30,15 @@ from shoal.cli.network.client import CALL_TIMEOUT, Client, Credentials
 from shoal.cli.search_indexes import IndexCopier, databases_with_definitions
 from shoal.cli.topology.client_ports import has_process
 from shoal.cli.topology.databases import name_databases
-from shoal.cli.topology.discovery import Cluster, expect_text
+from shoal.cli.topology.discovery import Cluster
 from shoal.cli.topology.health import check_slots
-from shoal.cli.topology.info_fields import parse_info
 from shoal.cli.topology.liveness import require_readable_owners
 from shoal.cli.topology.reports import print_check
-from shoal.cli.topology.standalone import SingleConnection, StandaloneGroup, open_any
+from shoal.cli.topology.standalone import SingleConnection, StandaloneGroup
 from shoal.cli.transfer.arrivals import Arrivals, open_arrivals, print_result
 from shoal.cli.transfer.conflicts import Conflicts, Replace, open_conflicts
-from shoal.cli.transfer.coverage import warn_of_no_key, warn_of_unlisted_databases
-from shoal.cli.transfer.dataset import Dataset, open_source
+from shoal.cli.transfer.coverage import warn_of_no_key
+from shoal.cli.transfer.dataset import Dataset
 from shoal.cli.transfer.direct_import import NEEDED_COMMANDS, DirectImporter, may_evict, needs_migrate
 from shoal.cli.transfer.import_outcome import Outcome
 from shoal.cli.transfer.importer import TARGET_IS_FULL, Importer, Transfer
@@ -49,6 +49,7 @@ from shoal.cli.transfer.memory_check import MemoryCheck
 from shoal.cli.transfer.payload_writer import PayloadWriter
 from shoal.cli.transfer.scan import count_matching, scan
 from shoal.cli.transfer.selection import Selection
+from shoal.cli.transfer.sources import open_source, open_target, read_identity
 
 _PROBE_TTL_MS = 60_000
 
@@ -91,11 +92,14 @@ async def run_import(
     overwrite_moved: bool,
 ) -> int:
     """Send each key to the owner of its slot, if that has its database. Returns 1 unless all arrived."""
-    async with open_any(seed, credentials) as cluster, open_source(source, source_credentials) as origin:
+    async with (
+        open_target(seed, credentials, options.timeout_ms) as cluster,
+        open_source(source, source_credentials, source_timeout_ms) as origin,
+    ):
         printer.step(f"Importing data from {source} to {_kind_of(cluster)} {seed}")
         reader = Dataset(origin, "the source", CALL_TIMEOUT + source_timeout_ms / 1000, options.batch_keys)
         sizes = await reader.count_keys()
-        info = await _read_info(_any_primary(reader))
+        info = await reader.on_any_primary(read_identity)
         await _refuse_same_process(cluster, info)
         _require_writable(cluster, printer)
         if info.get("master_link_status") == "down":
@@ -103,8 +107,6 @@ async def run_import(
         indexed = await _find_indexed_databases(reader) if "shoal_version" in info else [0]
         wanted = _choose_databases(source, sizes, indexed, source_database, target_database)
         await cluster.require_database(wanted[0].target)
-        if source_database is None and not sizes:
-            await warn_of_unlisted_databases(reader, printer)
         transfers = [each for each in wanted if await cluster.has_database(each.target)]
         selection = Selection(tuple(patterns))
         if patterns:
@@ -116,9 +118,9 @@ async def run_import(
         job = Job(reader, target, transfers, selection, options, copy, overwrite_moved, rules, printer)
         await _select(job, transfers[0])
         await _require_room(job, force=force)
-        has_functions = await copy_libraries(_any_primary(reader), cluster, printer, replace=options.replace)
+        has_functions = await copy_libraries(reader, cluster, printer, replace=options.replace)
         indexes = await _copy_indexes(job, indexed, source_credentials)
-        if isinstance(origin, SingleConnection) and await needs_migrate(origin.link, cluster, copy=copy):
+        if isinstance(origin, SingleConnection) and await needs_migrate(reader, cluster, copy=copy):
             outcome = await _migrate_keys(job, origin.link)
         else:
             outcome = await _import_keys(job)
@@ -144,10 +146,6 @@ async def run_import(
     return 0 if outcome.is_complete and has_definitions else 1
 
 
-def _any_primary(side: Dataset) -> Client:
-    return side.cluster.connection(side.owner_of(b""))
-
-
 def _kind_of(cluster: Cluster) -> str:
     return "server" if isinstance(cluster, StandaloneGroup) else "cluster"
 
@@ -169,11 +167,15 @@ async def _require_room(job: Job, *, force: bool) -> None:
 
 async def _copy_indexes(job: Job, indexed: Sequence[int], credentials: Credentials) -> IndexCopier:
     indexes = IndexCopier(job.target.cluster, job.printer, replace=job.options.replace)
+
+    async def copy(database: int) -> None:
+        link = job.source.cluster.key_connection(job.source.owner_of(b""))
+        await indexes.copy_from_server(link, credentials, database)
+
     for each in job.transfers:
         if each.source in indexed:
             await _select(job, each)
-            link = job.source.cluster.key_connection(job.source.owner_of(b""))
-            await indexes.copy_from_server(link, credentials, each.target)
+            await job.source.retry(partial(copy, each.target))
     return indexes
 
 
@@ -191,10 +193,6 @@ def _choose_databases(
             f"as in --from redis://{address}/{min(sizes)}"
         )
     return [Transfer(0, target, sizes.get(0, 0))]
-
-
-async def _read_info(link: Client) -> dict[str, str]:
-    return parse_info(expect_text(await link.call("INFO")))
 
 
 async def _refuse_same_process(cluster: Cluster, source_info: Mapping[str, str]) -> None:
@@ -355,7 +353,7 @@ async def _refuse_shared_keyspace(source: Dataset, target: Dataset, transfer: Tr
         if ttl >= 0:
             raise _same_server_error(target.cluster)
     elif isinstance(target.cluster, StandaloneGroup):
-        infos = (target.cluster.node.info, await _read_info(_any_primary(source)))
+        infos = (target.cluster.node.info, await source.on_any_primary(read_identity))
         if not all("run_id" in info for info in infos):
             raise CliError(
                 f"cannot tell whether {target.cluster.seed} is the source itself; allow SET there and PTTL "
@@ -384,7 +382,7 @@ def _journal_folder(printer: Printer) -> Path | None:
 
 async def _find_journals(job: Job) -> list[JournalFiles]:
     folder = _journal_folder(job.printer)
-    source = await _names_of(job.source.cluster)
+    source = await job.source.retry(partial(_names_of, job.source.cluster))
     target = await _names_of(job.target.cluster)
     return [
         JournalFiles(folder, source, target, (each.source, each.target), job.selection)
@@ -395,7 +393,7 @@ async def _find_journals(job: Job) -> list[JournalFiles]:
 async def _names_of(cluster: Cluster) -> Names:
     if isinstance(cluster, (SingleConnection, StandaloneGroup)):
         address = str(cluster.seed)
-        info = await _read_info(cluster.connection(address))
+        info = await read_identity(cluster.connection(address))
         return Names([info.get("run_id", address)], address)
     return Names(sorted(entry.id for entry in cluster.view.nodes[0].view))
 

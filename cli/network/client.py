@@ -67,7 +67,7 @@ class Client:
         self._parser = ReplyParser()
         self._lock = trio.Lock()
         self._ready: list[Reply] = []
-        self._database = 0
+        self.database = 0
         self.is_usable = True
         """False after an interrupted call, whose late replies would be mistaken for those of the next."""
 
@@ -101,9 +101,9 @@ class Client:
 
     async def select(self, database: int) -> None:
         """Send SELECT only for a change, so that a user of database 0 needs no permission for it."""
-        if database != self._database:
+        if database != self.database:
             await self.call("SELECT", database)
-            self._database = database
+            self.database = database
 
     async def call_many(self, commands: Pipeline, *, timeout: float = CALL_TIMEOUT) -> list[Reply]:
         """Send a pipeline and return its replies, with errors as values. `timeout` is in seconds."""

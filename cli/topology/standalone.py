@@ -63,14 +63,26 @@ class StandaloneNode:
 
 
 async def read_standalone(link: Client) -> StandaloneNode | None:
-    """Read a standalone server's INFO. Returns None unless it says that it is not in cluster mode."""
+    """Read a standalone server's INFO. Returns None in cluster mode, or if INFO is refused."""
     (reply,) = await link.call_many([("INFO",)])
     info = parse_info_reply(reply)
-    if info.get("cluster_enabled") != "0":
+    if not info or await is_in_cluster_mode(link, info):
         return None
     if "shoal_version" in info:
         await refuse_plain_port(link)
     return StandaloneNode(link.address, info)
+
+
+async def is_in_cluster_mode(link: Client, info: Mapping[str, str]) -> bool | None:
+    """Whether a server is a node of a cluster, or None if it does not tell. INFO may lack any field."""
+    if "cluster_enabled" in info:
+        return info["cluster_enabled"] != "0"
+    if mode := info.get("redis_mode") or info.get("server_mode"):
+        return mode == "cluster"
+    (nodes,) = await link.call_many([("CLUSTER", "NODES")])
+    if not isinstance(nodes, ReplyError):
+        return True
+    return False if info or nodes.code == "ERR" else None
 
 
 class StandaloneGroup(Cluster):
@@ -132,10 +144,13 @@ class SingleConnection(Cluster):
 
     def __init__(self, link: Client) -> None:
         super().__init__(link.address, Credentials())
-        self.link = link
         entry = standalone_entry(link.address, None)
         self._connections[entry.id] = link
         self.view = Topology(link.address, (LiveNode(entry, link.address, 0, (entry,)),))
+
+    @property
+    def link(self) -> Client:
+        return self._connections[str(self.seed)]
 
     async def load(self) -> Topology:
         return self.view

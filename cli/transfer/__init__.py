@@ -1,6 +1,7 @@
 """The pipeline of `shoal import`, `restore` and `compare`: read keys, convert, and write or compare them.
 
 - pipeline.py: batches flow from a source to a sink. Start here.
+- sources.py, retries.py: connecting to a side, and which failures are waited out.
 - router.py, dataset.py, clock.py: one side, a server or a cluster, which may reshard or fail over.
 - selection.py, scan.py: listing its keys without missing one. coverage.py: warning if a scan proves little.
 - formats.py, conversion.py, payload_writer.py: writing DUMP payloads in the format that the target reads.

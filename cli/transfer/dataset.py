@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import AsyncIterator, Collection, Iterable, Mapping, Sequence
-from contextlib import asynccontextmanager
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from itertools import filterfalse
@@ -12,19 +11,18 @@ from typing import NamedTuple
 
 from shoal.cli.console.output import text_of
 from shoal.cli.errors import CliError, ReplyError
-from shoal.cli.network.addresses import Address
-from shoal.cli.network.client import Client, Credentials, connected
+from shoal.cli.network.client import Client
 from shoal.cli.network.replies import Reply
-from shoal.cli.topology.client_ports import client_port_address
-from shoal.cli.topology.discovery import Cluster, expect_text, open_cluster
-from shoal.cli.topology.info_fields import keys_by_database, parse_info
-from shoal.cli.topology.standalone import SingleConnection
+from shoal.cli.topology.discovery import Cluster
+from shoal.cli.topology.info import parse_info_reply
+from shoal.cli.topology.info_fields import keys_by_database
 from shoal.cli.transfer.clock import Clock
+from shoal.cli.transfer.retries import raise_outage
 from shoal.cli.transfer.router import Router
+from shoal.cli.transfer.scan import NodeScan
 from shoal.cli.values.chunks import read_digest
 from shoal.cli.values.fingerprints import Fingerprint, payload_digest
 from shoal.cli.values.whole_values import length_command
-from shoal.support.error_texts import KnownError
 
 _BATCH_BYTES = 1 << 20
 """The memory that the keys of one batch take on the server, unless it has only one."""
@@ -33,6 +31,7 @@ _BATCH_KEYS = 5000
 _GUESSED_ELEMENT_BYTES = 256
 _GUESSED_VALUE_BYTES = 64 << 10
 _READ_ATTEMPTS = 3
+_MOST_PROBED_DATABASES = 256
 _NO_KEY = -2
 
 
@@ -205,29 +204,28 @@ class Dataset(Router):
         )
 
 
-@asynccontextmanager
-async def open_source(address: Address, credentials: Credentials) -> AsyncIterator[Cluster]:
-    """Connect to a cluster, or to one server.
-
-    The work ends if that server goes away. It may come back with older values, or with none.
-    """
-    address = await client_port_address(address, credentials)
-    async with connected(address, credentials) as link:
-        (info,) = await link.call_many([("INFO",)])
-        if isinstance(info, ReplyError):
-            raise ReplyError(f"{info} (on {address})")
-        if parse_info(expect_text(info)).get("cluster_enabled") != "1":
-            yield SingleConnection(link)
-            return
-    async with open_cluster(address, credentials) as cluster:
-        for lost in cluster.view.lost_primaries:
-            if KnownError.LOGIN_REFUSED.matches(lost.reason):  # waiting for a failover would not help
-                raise CliError(f"the primary {lost} refuses this tool: {lost.reason}")
-        yield cluster
-
-
 async def _count_keys(node: Client) -> dict[int, int]:
-    return keys_by_database(parse_info(expect_text(await node.call("INFO", "keyspace"))))
+    """Count the keys of each database. If INFO lists none, which it may always do, ask each one."""
+    (info,) = await node.call_many([("INFO", "keyspace")])
+    raise_outage(info)
+    if counts := keys_by_database(parse_info_reply(info)):
+        return counts
+    selected = node.database
+    for database in range(_MOST_PROBED_DATABASES):
+        try:
+            await node.select(database)
+        except ReplyError as error:
+            raise_outage(error)
+            break
+        if keys := await _count_selected(node):
+            counts[database] = keys
+    await node.select(selected)
+    return counts
+
+
+async def _count_selected(node: Client) -> int:
+    (size,) = await node.call_many([("DBSIZE",)])
+    return size if isinstance(size, int) else sum([len(keys) async for keys in NodeScan(node)])
 
 
 def _guess_size(type_name: Reply, length: Reply) -> int:

@@ -9,6 +9,7 @@ from __future__ import annotations
 import secrets
 import time
 from collections.abc import Sequence
+from functools import partial
 
 import trio
 
@@ -36,12 +37,16 @@ _ROUTE_TIMEOUT_MS = 2000
 """A source that has no route to the target serves nobody for this long."""
 
 
-async def needs_migrate(source: Client, cluster: Cluster, *, copy: bool) -> bool:
+async def needs_migrate(source: Router, cluster: Cluster, *, copy: bool) -> bool:
     """Whether only MIGRATE can do the import. The commands are tried on a key that does not exist.
 
     That is so if the source allows MIGRATE, but not DUMP and PTTL. It is also so if keys are to be moved, and
     a command is refused that is needed to compare, confirm or delete them.
     """
+    return await source.on_any_primary(partial(_needs_migrate, cluster=cluster, copy=copy))
+
+
+async def _needs_migrate(source: Client, cluster: Cluster, *, copy: bool) -> bool:
     key = b"shoal-import:" + secrets.token_hex(8).encode()
     seed = cluster.seed
     if not await _allows(source, ("MIGRATE", seed.host, seed.port, key, 0, 1)):

@@ -16,7 +16,7 @@ from shoal.cli.transfer.dataset import Batch, Value
 from shoal.cli.transfer.journal import Entry, Journal, Record
 from shoal.cli.transfer.payload_writer import PayloadWriter, Written, refusal
 from shoal.cli.transfer.plain_strings import MAX_BYTES, plain_digests
-from shoal.cli.transfer.router import temporary_error
+from shoal.cli.transfer.retries import temporary_error
 from shoal.cli.values.chunks import read_digest
 from shoal.cli.values.fingerprints import UNKNOWN, Fingerprint, expiry_of, payload_digest
 

@@ -8,20 +8,20 @@ from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from itertools import islice
 from typing import NamedTuple, TypeVar
 
-import trio
-
 from shoal.cli.errors import CliError, ConnectionLostError, ReplyError, UnavailableError
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.asking import AskingClient, KeyClient
 from shoal.cli.network.client import Client, Command, Pipeline
 from shoal.cli.network.command_table import CommandTable, Template
 from shoal.cli.network.replies import Reply
-from shoal.cli.tasks import POLL_SECONDS, for_each
+from shoal.cli.tasks import for_each
 from shoal.cli.topology.discovery import Cluster
 from shoal.cli.topology.info import read_info
 from shoal.cli.topology.standalone import SingleConnection, StandaloneGroup
 from shoal.cli.transfer.formats import Format, format_of
 from shoal.cli.transfer.request_limits import RequestLimits
+from shoal.cli.transfer.retries import Backoff, is_temporary, temporary_error
+from shoal.cli.transfer.sources import StandaloneSource, read_identity
 from shoal.cluster.slot_sets import ALL_SLOTS
 from shoal.cluster.slots import SLOT_COUNT, key_slot
 
@@ -32,9 +32,6 @@ Column = dict[bytes, Reply]
 """Each key's reply to one command."""
 Work = Callable[[KeyClient, list[bytes]], Awaitable[Failures]]
 
-_REDIRECTS = frozenset({"MOVED", "ASK", "TRYAGAIN", "READONLY"})
-_OUTAGES = frozenset({"CLUSTERDOWN", "MASTERDOWN", "NOREPLICAS", "LOADING", "BUSY", "UNBLOCKED"})
-_LONGEST_PAUSE_SECONDS = 1.0
 _ID_CHARACTERS = 8
 
 
@@ -76,6 +73,8 @@ class Router:
         return view.single_shard is None and self.database not in view.whole_databases
 
     def backoff(self) -> Backoff:
+        if isinstance(self.cluster, StandaloneSource):  # no other node could take a command
+            return Backoff(self.name, self.timeout, follows_redirects=False)
         return Backoff(self.name, 0 if isinstance(self.cluster, SingleConnection) else self.timeout)
 
     async def select(self, database: int) -> None:
@@ -246,59 +245,31 @@ class Router:
 
     async def on_primaries(self, work: Callable[[Client], Awaitable[Result]]) -> dict[str, Result]:
         """Run `work` on each primary, and on all again if one is lost. Returns the results by node ID."""
+
+        async def run() -> dict[str, Result]:
+            return {
+                node.id: await work(self.cluster.connection(node.id)) for node in self.cluster.view.primaries
+            }
+
+        return await self.retry(run)
+
+    async def on_any_primary(self, work: Callable[[Client], Awaitable[Result]]) -> Result:
+        """Run `work` on one primary, and again after an outage."""
+        return await self.retry(lambda: work(self.cluster.connection(self.owner_of(b""))))
+
+    async def retry(self, step: Callable[[], Awaitable[Result]]) -> Result:
+        """Run a step, and again with a new view after a lost connection or an outage."""
         backoff = self.backoff()
         while True:
             try:
-                primaries = self.cluster.view.primaries
-                return {node.id: await work(self.cluster.connection(node.id)) for node in primaries}
-            except ConnectionLostError as error:
+                return await step()
+            except (ConnectionLostError, ReplyError) as error:
                 await backoff.wait(error)
                 await self.reload()
 
     async def wait_for_replicas(self) -> None:
         """Wait until the connected replicas have all writes so far, so that a failover loses none."""
         await self.on_primaries(lambda node: _wait_for_replicas(node, self.backoff()))
-
-
-class Backoff:
-    """Growing pauses between attempts. The timeout counts from the first failure, and 0 allows no retry."""
-
-    def __init__(self, name: str, timeout: float) -> None:
-        self._name = name
-        self._timeout = timeout
-        self.reset()
-
-    def reset(self) -> None:
-        """Start over, after progress."""
-        self._deadline: float | None = None
-        self._pause = POLL_SECONDS
-
-    async def wait(self, error: CliError) -> None:
-        """Pause before the next attempt, or raise if there is no point in one."""
-        if not self._timeout or (isinstance(error, ReplyError) and not is_temporary(error)):
-            raise error
-        if self._deadline is None:
-            self._deadline = trio.current_time() + self._timeout
-        if trio.current_time() >= self._deadline:
-            raise CliError(f"gave up on {self._name} after {self._timeout:g} seconds: {error}") from error
-        await trio.sleep(self._pause)
-        self._pause = min(2 * self._pause, _LONGEST_PAUSE_SECONDS)
-
-
-def temporary_error(replies: Sequence[Reply]) -> ReplyError | None:
-    """Return the first reply that is a redirect, or reports an outage."""
-    for reply in replies:
-        if isinstance(reply, ReplyError) and is_temporary(reply):
-            return reply
-    return None
-
-
-def is_temporary(error: ReplyError) -> bool:
-    return error.code in _REDIRECTS or is_outage(error)
-
-
-def is_outage(error: ReplyError) -> bool:
-    return error.code in _OUTAGES
 
 
 def process_of(incarnation: str) -> str:
@@ -308,7 +279,7 @@ def process_of(incarnation: str) -> str:
 
 async def _read_primary(node: Client, node_id: str) -> Primary:
     """Identify a primary's current data by its run ID and replication ID, or by its ID if it refuses INFO."""
-    info = await read_info(node, "server") | await read_info(node, "replication")
+    info = await read_identity(node)
     incarnation = "".join(info.get(name, "")[:_ID_CHARACTERS] for name in ("run_id", "master_replid"))
     return Primary(incarnation or node_id, format_of(info))
 

@@ -20,14 +20,15 @@ from shoal.cli.errors import CliError, ConnectionLostError, ReplyError, Unavaila
 from shoal.cli.network.client import Client, Command
 from shoal.cli.network.replies import Reply
 from shoal.cli.topology.discovery import expect_text
-from shoal.cli.topology.standalone import SingleConnection
 from shoal.cli.topology.views import NodeEntry, Topology, own_entry, parse_cluster_nodes, slots_in
-from shoal.cli.transfer.router import Backoff, Router, is_outage, is_temporary
+from shoal.cli.transfer.retries import Backoff, is_temporary, raise_outage
+from shoal.cli.transfer.router import Router
 from shoal.cli.transfer.selection import ALL_KEYS, Selection
 from shoal.cluster.slot_sets import ALL_SLOTS, bits_of, ranges_of
 from shoal.cluster.slots import key_slot
 
 _SCAN_COUNT = 4000
+_MOST_RESCANS = 20
 _NODES = ("CLUSTER", "NODES")
 
 KeyLists = AsyncGenerator[list[bytes], None]
@@ -37,15 +38,20 @@ class NodeScan:
     """One full SCAN on one connection. It may return a key in two steps."""
 
     def __init__(self, link: Client, selection: Selection = ALL_KEYS) -> None:
-        self._link = link
+        self.link = link
+        """After a failed step, a new connection to the same process can continue the scan."""
         self._selection = selection
         self._cursor: bytes | None = None
+
+    @property
+    def is_complete(self) -> bool:
+        return self._cursor == b"0"
 
     def __aiter__(self) -> NodeScan:
         return self
 
     async def __anext__(self) -> list[bytes]:
-        if self._cursor == b"0":
+        if self.is_complete:
             raise StopAsyncIteration
         options = ("COUNT", _SCAN_COUNT, *self._selection.scan_options)
         match await self._step(("SCAN", self._cursor or b"0", *options)):
@@ -53,12 +59,12 @@ class NodeScan:
                 self._cursor = cursor
                 return self._selection.narrow(list({key: None for key in keys if isinstance(key, bytes)}))
             case ReplyError() as error:
-                raise ReplyError(f"{error} (scanning {self._link.address})")
+                raise ReplyError(f"{error} (scanning {self.link.address})")
             case reply:
-                raise CliError(f"{self._link.address} answers SCAN with something else: {reply!r:.100}")
+                raise CliError(f"{self.link.address} answers SCAN with something else: {reply!r:.100}")
 
     async def _step(self, command: Command) -> Reply:
-        (reply,) = await self._link.call_many([command])
+        (reply,) = await self.link.call_many([command])
         return reply
 
 
@@ -95,7 +101,7 @@ class _ObservedScan(NodeScan):
         self._observe = observe
 
     async def _step(self, command: Command) -> Reply:
-        before, reply, after = await self._link.call_many([_NODES, command, _NODES])
+        before, reply, after = await self.link.call_many([_NODES, command, _NODES])
         for each in (before, reply, after):
             if isinstance(each, ReplyError):
                 return each
@@ -117,30 +123,35 @@ async def count_matching(router: Router, database: int, selection: Selection) ->
 
 
 async def _scan_whole(router: Router, selection: Selection) -> KeyLists:
-    """Scan a database that is on one node, and again if it has not stayed in that process."""
+    """Scan a database that is on one node. Go on after an outage, or start again in another process."""
 
-    def placement() -> list[tuple[str, int]]:
+    def connection() -> Client:
+        return router.cluster.key_connection(router.owner_of(b""))
+
+    def placement() -> list[object]:
         # The epoch shows a database that has moved away and back behind a plain port.
         view = router.cluster.view
-        return [(each, view.find(node).entry.config_epoch) for node, each in router.incarnations.items()]
+        owners = [(each, view.find(node).entry.config_epoch) for node, each in router.incarnations.items()]
+        is_identified = router.incarnations.keys().isdisjoint(router.incarnations.values())
+        return [owners, is_identified or connection()]
 
     backoff = router.backoff()
-    while True:
+    for _ in range(_MOST_RESCANS):
         before = placement()
-        link = router.cluster.key_connection(router.owner_of(b""))
-        try:
-            await _require_serving(link, ALL_SLOTS)
-            async for keys in NodeScan(link, selection):
-                backoff.reset()
-                yield keys
-        except (ConnectionLostError, ReplyError) as error:
-            await backoff.wait(error)
-            before = []
-        if isinstance(router.cluster, SingleConnection):
-            return
-        await router.reload()
-        if placement() == before:
-            return
+        steps = NodeScan(connection(), selection)
+        while placement() == before:
+            if steps.is_complete:
+                return
+            steps.link = connection()
+            try:
+                await _require_serving(steps.link, ALL_SLOTS)
+                async for keys in steps:
+                    backoff.reset()
+                    yield keys
+            except (ConnectionLostError, ReplyError) as error:
+                await backoff.wait(error)
+            await router.reload()
+    raise CliError(f"gave up on {router.name}, whose scan had to start again {_MOST_RESCANS} times")
 
 
 async def _scan_shards(router: Router, selection: Selection) -> KeyLists:
@@ -237,8 +248,7 @@ async def _require_serving(link: Client, slots: int) -> None:
     names = (b"shoal-import:%d" % number for number in count())
     key = next(name for name in names if slots >> key_slot(name) & 1)
     (reply,) = await link.call_many([("PTTL", key)])
-    if isinstance(reply, ReplyError) and is_outage(reply):
-        raise reply
+    raise_outage(reply)
 
 
 def _unsettled_slots(view: Topology) -> int:

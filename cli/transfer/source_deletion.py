@@ -20,9 +20,11 @@ from shoal.cli.network.replies import Reply
 from shoal.cli.topology.discovery import expect_list
 from shoal.cli.transfer.dataset import Dataset
 from shoal.cli.transfer.journal import Entry
-from shoal.cli.transfer.router import Failures, temporary_error
+from shoal.cli.transfer.retries import temporary_error
+from shoal.cli.transfer.router import Failures
 from shoal.cli.values.fingerprints import FOOTER_BYTES, payload_digest
 from shoal.cluster.slots import key_slot
+from shoal.support.error_texts import KnownError
 
 _WATCHED_KEYS = 128
 """The time of WATCH grows with the square of this."""
@@ -81,6 +83,20 @@ def _group_by_slot(source: Dataset, entries: Sequence[Entry]) -> list[list[Entry
     return list(groups.values())
 
 
+def _split_for(reply: Reply, entries: Sequence[Entry]) -> list[list[Entry]]:
+    """Return smaller groups, if a reply says that these keys are on several shards.
+
+    A sharded service with one endpoint looks like a standalone server, and may have its own hashing rules.
+    So the keys are grouped by slot, and then taken one by one.
+    """
+    if len(entries) == 1 or not (isinstance(reply, ReplyError) and KnownError.CROSS_SLOT.matches(reply)):
+        return []
+    groups: dict[int, list[Entry]] = {}
+    for entry in entries:
+        groups.setdefault(key_slot(entry.key), []).append(entry)
+    return list(groups.values()) if len(groups) > 1 else [[entry] for entry in entries]
+
+
 class _Deletion:
     """Deletes the keys of one batch, and collects those that may remain."""
 
@@ -95,19 +111,26 @@ class _Deletion:
         """The reply to their deletion was lost."""
 
     async def run_script(self, link: KeyClient, keys: Sequence[bytes]) -> Failures:
-        entries = [self._entries[key] for key in keys]
-        groups = _group_by_slot(self._source, entries)
+        return await self._run_scripts(
+            link, _group_by_slot(self._source, [self._entries[key] for key in keys])
+        )
+
+    async def _run_scripts(self, link: KeyClient, groups: list[list[Entry]]) -> Failures:
+        entries = [entry for group in groups for entry in group]
         replies = await self._send_once(link, list(map(self._script_call, groups)), entries)
         failures: Failures = {}
+        smaller: list[list[Entry]] = []
         for group, reply in zip(groups, replies, strict=False):
             if error := temporary_error([reply]):
                 failures |= {entry.key: error for entry in group}
+            elif parts := _split_for(reply, group):
+                smaller += parts
             elif isinstance(reply, ReplyError):
                 self.refused += group
             else:
                 changed = {key for key in expect_list(reply, "deleting keys") if isinstance(key, bytes)}
                 self.changed += [entry for entry in group if entry.key in changed]
-        return failures
+        return failures | await self._run_scripts(link, smaller) if smaller else failures
 
     def _script_call(self, entries: Sequence[Entry]) -> Command:
         clock = self._source.clock
@@ -118,7 +141,14 @@ class _Deletion:
 
     async def run_watched(self, entries: Sequence[Entry]) -> None:
         """Delete in a transaction. One hot key aborts it for all, so each half then gets its own."""
-        aborted = await self._source.on_owner(entries[0].key, partial(self._run_transaction, entries))
+        try:
+            aborted = await self._source.on_owner(entries[0].key, partial(self._run_transaction, entries))
+        except ReplyError as error:
+            if not (parts := _split_for(error, entries)):
+                raise
+            for part in parts:
+                await self.run_watched(part)
+            return
         if len(entries) == 1:
             self.changed += aborted
             return
@@ -136,7 +166,7 @@ class _Deletion:
         deletions = [(self._command, entry.key) for entry in unchanged]
         replies = await self._send_once(link, [*dumps, *deletions, ("EXEC",)], unchanged)
         if error := next((reply for reply in replies if isinstance(reply, ReplyError)), None):
-            if self._command == "DEL" or temporary_error([error]):
+            if self._command == "DEL" or temporary_error([error]) or KnownError.CROSS_SLOT.matches(error):
                 raise error
             self._command = "DEL"
             return await self._run_transaction(entries, link)

@@ -49,8 +49,12 @@ class KnownError(Enum):
     MODULE_CANNOT_COPY = r"not supported for this module key"
     IMPORT_OUT_OF_MEMORY = r"\(OOM\)"
 
-    # OpenSSL says this.
+    # The tool says these of a node that it cannot use, the second in OpenSSL's words.
+    PASSWORD_MISMATCH = r"wants a password|has no password"
     BAD_CERTIFICATE = r"certificate verify failed"
+
+    # Hosted services have their own words for this.
+    CROSS_SLOT = r"(?i)CROSS.?SLOT|same (hash )?(slot|shard|node)"
 
     # Only Redis sends this.
     SLOT_IN_ATOMIC_MIGRATION = r"in an active atomic slot migration|pending trim job for slot"

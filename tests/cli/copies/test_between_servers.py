@@ -408,11 +408,11 @@ def test_each_side_has_its_own_login_and_a_forbidden_key_is_not_equal(servers):
     assert differences(a, b, *logins) == {"secret": "unreadable"}
 
 
-@pytest.mark.parametrize("rule", ["-info", "-scan"])
+@pytest.mark.parametrize("rule", ["-info -cluster", "-scan"])
 def test_a_refusal_names_its_side(servers, rule):
     a, b = servers["redis"], servers["shoal"]
     a.ask("SET", "key", 1)
-    b.ask("ACL", "SETUSER", "eve", "on", ">eve", "~*", "+@all", rule)
+    b.ask("ACL", "SETUSER", "eve", "on", ">eve", "~*", "+@all", *rule.split())
     done = shoal("compare", a.address, f"redis://eve:eve@{b.address}")
     assert (done.status, "NOPERM" in done.err, b.address in done.err) == (1, True, True)
 

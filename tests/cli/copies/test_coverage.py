@@ -22,9 +22,6 @@ def test_database_0_is_read_although_info_lists_none(pair, monkeypatch):
     assert (compared.status, compared.document["kinds"]["only_in_a"]) == (1, 2)
     imported = shoal("import", b.address, "--from", a.address, "--json")
     assert imported.document["imported_keys"] == 2
-    for done in (compared, imported):
-        (warning,) = done.document["warnings"]
-        assert warning.startswith(f"INFO lists no database on {a.address}.")
 
 
 @pytest.mark.parametrize("options", [(), ("--match", "usr:*")])
