@@ -1,9 +1,11 @@
 """The commands and directives of search. A node imports only this file until one of the commands runs."""
 
+from dataclasses import replace
 from typing import Any
 
 from shoal.plugin import (
     NO_EFFECT,
+    Arg,
     Choice,
     Flag,
     Integer,
@@ -13,14 +15,18 @@ from shoal.plugin import (
     RunsOn,
     Setting,
     YesNo,
+    block,
     command,
     describe_plug_in,
     directive,
     info_sections,
+    key_arg,
     key_at,
     lazy,
     lazy_type,
+    one_of,
     timer,
+    token,
 )
 
 _PACKAGE = "shoal.node.modules.search"
@@ -117,6 +123,182 @@ _BY_FIELDS = "O(N) for N fields."
 _BY_MATCHES = "O(N) for N documents that the most selective part of the query matches."
 
 
+def _option(word: str, name: str, kind: str = "string") -> Arg:
+    return Arg(name, kind, token=word, optional=True)
+
+
+def _flags(*words: str) -> list[Arg]:
+    return [token(word, optional=True) for word in words]
+
+
+def _choice(name: str, *words: str, optional: bool = False) -> Arg:
+    return one_of(name, *map(token, words), optional=optional)
+
+
+def _counted(word: str, name: str) -> Arg:
+    """An option with a list that starts with its length."""
+    return block(word.lower(), Arg("count", "integer"), Arg(name, multiple=True), token=word, optional=True)
+
+
+def _group(word: str, *parts: Arg) -> Arg:
+    return block(word.lower(), *parts, token=word, optional=True)
+
+
+def _repeated(option: Arg) -> Arg:
+    return replace(option, multiple=True, multiple_token=True)
+
+
+_INDEX = Arg("index")
+_QUERY = Arg("query")
+_ALIAS = Arg("alias")
+_DICTIONARY = Arg("dictionary")
+_TERMS = Arg("term", multiple=True)
+_DIALECT = _option("DIALECT", "dialect", "integer")
+_TIMEOUT = _option("TIMEOUT", "milliseconds", "integer")
+_LIMIT = _group("LIMIT", Arg("offset", "integer"), Arg("count", "integer"))
+_PARAMS = _group("PARAMS", Arg("count", "integer"), block("pair", Arg("name"), Arg("value"), multiple=True))
+_GROUPBY = _group(
+    "GROUPBY",
+    Arg("count", "integer"),
+    Arg("property", multiple=True),
+    _repeated(
+        _group(
+            "REDUCE",
+            Arg("function"),
+            Arg("count", "integer"),
+            Arg("argument", optional=True, multiple=True),
+            _option("AS", "name"),
+        )
+    ),
+)
+_PIPELINE = (
+    _counted("LOAD", "field"),
+    _repeated(_GROUPBY),
+    _counted("SORTBY", "property"),
+    _repeated(_group("APPLY", Arg("expression"), Arg("name", token="AS"))),
+    _repeated(_option("FILTER", "expression")),
+    _LIMIT,
+)
+_FIELDS = block(
+    "fields",
+    Arg("field"),
+    _option("AS", "alias"),
+    _choice("type", "TEXT", "TAG", "NUMERIC", "GEO", "GEOSHAPE", "VECTOR"),
+    Arg("option", optional=True, multiple=True),
+    multiple=True,
+)
+
+_ARGUMENTS: dict[str, tuple[Arg, ...]] = {
+    "FT.CREATE": (
+        _INDEX,
+        replace(_choice("type", "HASH", "JSON", optional=True), token="ON"),
+        _counted("PREFIX", "prefix"),
+        _option("FILTER", "expression"),
+        _option("LANGUAGE", "language"),
+        _option("LANGUAGE_FIELD", "field"),
+        _option("SCORE", "score", "double"),
+        _option("SCORE_FIELD", "field"),
+        _option("PAYLOAD_FIELD", "field"),
+        _option("TEMPORARY", "seconds", "integer"),
+        _counted("STOPWORDS", "word"),
+        *_flags("NOOFFSETS", "NOHL", "NOFIELDS", "NOFREQS", "SKIPINITIALSCAN"),
+        token("SCHEMA"),
+        _FIELDS,
+    ),
+    "FT.ALTER": (_INDEX, *_flags("SKIPINITIALSCAN"), token("SCHEMA"), token("ADD"), _FIELDS),
+    "FT.DROPINDEX": (_INDEX, *_flags("DD")),
+    "FT.ALIASADD": (_ALIAS, _INDEX),
+    "FT.ALIASUPDATE": (_ALIAS, _INDEX),
+    "FT.ALIASDEL": (_ALIAS,),
+    "FT.SYNUPDATE": (_INDEX, Arg("group"), *_flags("SKIPINITIALSCAN"), _TERMS),
+    "FT.SYNDUMP": (_INDEX,),
+    "FT.INFO": (_INDEX,),
+    "FT.SEARCH": (
+        _INDEX,
+        _QUERY,
+        *_flags("NOCONTENT", "VERBATIM", "NOSTOPWORDS", "WITHSCORES", "WITHPAYLOADS", "WITHSORTKEYS"),
+        _counted("INKEYS", "key"),
+        _counted("INFIELDS", "field"),
+        _counted("RETURN", "field"),
+        *_flags("SUMMARIZE", "HIGHLIGHT"),
+        _option("SLOP", "slop", "integer"),
+        *_flags("INORDER"),
+        _option("LANGUAGE", "language"),
+        _option("SCORER", "scorer"),
+        *_flags("EXPLAINSCORE"),
+        _group("SORTBY", Arg("field"), _choice("order", "ASC", "DESC", optional=True)),
+        *(_LIMIT, _TIMEOUT, _PARAMS, _DIALECT),
+    ),
+    "FT.AGGREGATE": (
+        _INDEX,
+        _QUERY,
+        *_flags("VERBATIM", "ADDSCORES"),
+        *_PIPELINE,
+        *_flags("WITHCURSOR"),
+        _option("COUNT", "count", "integer"),
+        _option("MAXIDLE", "milliseconds", "integer"),
+        *(_TIMEOUT, _PARAMS, _DIALECT),
+    ),
+    "FT.HYBRID": (
+        _INDEX,
+        Arg("query", token="SEARCH"),
+        _option("SCORER", "scorer"),
+        block("vsim", Arg("field"), Arg("vector"), token="VSIM"),
+        _counted("KNN", "argument"),
+        _counted("RANGE", "argument"),
+        _group(
+            "COMBINE",
+            _choice("method", "RRF", "LINEAR"),
+            Arg("count", "integer"),
+            Arg("argument", multiple=True),
+        ),
+        *(*_PIPELINE, _TIMEOUT, _PARAMS),
+    ),
+    "FT.CURSOR": (
+        _choice("action", "READ", "DEL"),
+        _INDEX,
+        Arg("cursor", "integer"),
+        _option("COUNT", "count", "integer"),
+    ),
+    "FT.PROFILE": (
+        _INDEX,
+        _choice("command", "SEARCH", "AGGREGATE"),
+        Arg("query", token="QUERY"),
+        Arg("option", optional=True, multiple=True),
+    ),
+    "FT.EXPLAIN": (_INDEX, _QUERY, _PARAMS, _DIALECT),
+    "FT.EXPLAINCLI": (_INDEX, _QUERY, _PARAMS, _DIALECT),
+    "FT.TAGVALS": (_INDEX, Arg("field")),
+    "FT.SUGADD": (
+        key_arg(),
+        Arg("string"),
+        Arg("score", "double"),
+        *_flags("INCR"),
+        _option("PAYLOAD", "payload"),
+    ),
+    "FT.SUGDEL": (key_arg(), Arg("string")),
+    "FT.SUGGET": (
+        key_arg(),
+        Arg("prefix"),
+        *_flags("FUZZY", "WITHSCORES", "WITHPAYLOADS"),
+        _option("MAX", "count", "integer"),
+    ),
+    "FT.SUGLEN": (key_arg(),),
+    "FT.DICTADD": (_DICTIONARY, _TERMS),
+    "FT.DICTDEL": (_DICTIONARY, _TERMS),
+    "FT.DICTDUMP": (_DICTIONARY,),
+    "FT.SPELLCHECK": (
+        _INDEX,
+        _QUERY,
+        _option("DISTANCE", "distance", "integer"),
+        _repeated(_group("TERMS", _choice("use", "INCLUDE", "EXCLUDE"), _DICTIONARY)),
+        _DIALECT,
+    ),
+    "FT.CONFIG": (_choice("action", "GET", "SET", "HELP"), Arg("option"), Arg("value", optional=True)),
+}
+"""For COMMAND DOCS. It leaves out options without effect, and commands that only nodes and tools send."""
+
+
 def _declare(
     name: str, arity: int, flags: Flag, function: str, complexity: str, summary: str, permission_of: str = "",
     *, keys: Any = None, since: str = "8.0.0",
@@ -131,6 +313,7 @@ def _declare(
         name, arity=arity, flags=flags, keys=(keys,) if keys else (), group="module", acl={"search"},
         since=since, complexity=complexity, summary=summary, internal=bool(permission_of),
         permission_of=permission_of, runs_on=None if keys or permission_of else RunsOn.ANY_SHARD,
+        arguments=_ARGUMENTS.get(name, ()),
     )(lazy(f"{_PACKAGE}.{module}", handler))  # fmt: skip
 
 
@@ -186,7 +369,7 @@ _declare("FT.SPELLCHECK", -3, _READ, "spelling.checking.ft_spellcheck", "O(N) fo
 command(
     "FT.CONFIG", arity=-3, flags=Flag.ADMIN | Flag.NOSCRIPT, group="module", since="8.0.0",
     complexity=_CONSTANT, summary="Reads or changes the directives of search, by their older names.",
-    runs_on=RunsOn.ALL_SHARDS, merged=Merged.FIRST,
+    runs_on=RunsOn.ALL_SHARDS, merged=Merged.FIRST, arguments=_ARGUMENTS["FT.CONFIG"],
 )(lazy(f"{_PACKAGE}.configuring", "ft_config"))
 
 # The commands of RediSearch 1.
