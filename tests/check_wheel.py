@@ -9,6 +9,7 @@ from __future__ import annotations
 import argparse
 import json
 import os
+import select
 import socket
 import struct
 import subprocess
@@ -249,6 +250,24 @@ def the_dashboard(server: shoal.Server) -> None:
 def the_view_of_top(server: shoal.Server) -> None:
     address = f"{server.host}:{server.port}"
     assert address in run(TOOL, "top", address)
+
+
+@uses("prompt-toolkit")
+def hints_at_the_prompt(server: shoal.Server) -> None:
+    keyboard, terminal = os.openpty()
+    command = [TOOL, "cli", "-p", str(server.port)]
+    variables = {**os.environ, "TERM": "xterm", "REDISCLI_HISTFILE": os.devnull}
+    with subprocess.Popen(command, stdin=terminal, stdout=terminal, env=variables) as shell:
+        try:
+            os.write(keyboard, b"getrange ")
+            shown = b""
+            while b"key start end" not in shown:
+                assert select.select([keyboard], [], [], PATIENCE)[0], shown
+                shown += os.read(keyboard, 1 << 16)
+        finally:
+            shell.kill()
+            os.close(keyboard)
+            os.close(terminal)
 
 
 @uses("shtab")

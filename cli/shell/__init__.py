@@ -1,6 +1,8 @@
 """`shoal cli`: a client with the options and the output of redis-cli.
 
 - modes.py: one command, a prompt, a scan or a bulk load. Start here.
+- editor.py, history.py: the prompt, with hints, completion and a history.
+- help.py, command_docs.py, syntax.py: help and hints from COMMAND DOCS.
 - options.py: the command line.
 - session.py: the connection, which logs in, reconnects and follows redirects.
 - slot_map.py: the owners of slots, from CLUSTER SLOTS and redirects.

@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import itertools
 import os
+import re
 import sys
 import time
 from argparse import Namespace
 from collections.abc import Sequence
 from contextlib import closing, suppress
+from functools import cached_property
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from shoal.cli.console.output import escape
 from shoal.cli.console.terminal import print_stderr
@@ -21,7 +24,12 @@ from shoal.cli.shell.monitor import ClusterMonitor
 from shoal.cli.shell.session import Session
 from shoal.node.resp.inline import UnbalancedQuotes, split_words
 
+if TYPE_CHECKING:
+    from shoal.cli.shell.editor import Editor
+    from shoal.cli.shell.help import Help
+
 _STREAMING = {b"SUBSCRIBE", b"PSUBSCRIBE", b"SSUBSCRIBE", b"MONITOR"}
+_REPEAT_COUNT = re.compile(rb"\d{1,18}")
 _REPORTS = {
     b"INFO", b"LOLWUT", b"CLIENT INFO", b"CLIENT LIST", b"CLUSTER INFO", b"CLUSTER NODES", b"LATENCY DOCTOR",
     b"LATENCY GRAPH", b"MEMORY DOCTOR", b"MEMORY MALLOC-STATS",
@@ -63,6 +71,18 @@ def _build_command(options: Namespace) -> list[bytes]:
     return [b"EVAL", Path(options.eval).read_bytes(), b"%d" % keys, *words[:keys], *words[keys + 1 :]]
 
 
+def _open_editor() -> Editor | None:
+    """Return the line editor, or None if the output is no capable terminal. `input` then reads the lines."""
+    with suppress(ImportError):
+        if sys.stdout.isatty() and os.environ.get("TERM") not in ("dumb", "unknown"):
+            from shoal.cli.shell.editor import Editor
+
+            return Editor()
+    with suppress(ImportError):
+        import readline  # noqa: F401 - gives input() line editing
+    return None
+
+
 class Shell:
     """Runs commands and prints their replies."""
 
@@ -73,6 +93,9 @@ class Shell:
 
     def execute(self, command: Sequence[bytes]) -> None:
         name = command[0].upper()
+        if name in (b"HELP", b"?") and (text := self._help.answer(command)):
+            self._print(text.checked() if self._stops_on_error else text)
+            return
         if name == b"MONITOR" and len(command) == 1 and self._session.means_all_shards():
             self._monitor_cluster()
             return
@@ -95,30 +118,40 @@ class Shell:
                 while True:
                     self._print(client.receive())
 
-    def execute_line(self, line: bytes) -> bool:
-        """Run one line of input. Returns False if it asks to quit."""
+    def execute_line(self, line: bytes, *, may_repeat: bool = False) -> bool:
+        """Run one line of input. Returns False if it asks to quit.
+
+        With `may_repeat`, a number before the command says how often to run it.
+        """
         if line.strip().lower() in (b"quit", b"exit"):
             return False
         try:
             command = split_words(line)
         except UnbalancedQuotes:
             raise CliError("the line has unbalanced quotes") from None
-        if command:
+        count = 1 if command else 0
+        if may_repeat and len(command) > 1 and _REPEAT_COUNT.fullmatch(command[0]):
+            count = int(command.pop(0))
+        for _ in range(count):
             self.execute(command)
         return True
 
     def interact(self) -> None:
         """Prompt until the end of input. Ctrl-C cancels the line, a blocked command or a subscription."""
-        with suppress(ImportError):
-            import readline  # noqa: F401 - gives input() line editing and a history
+        editor = _open_editor()
         while True:
             try:
-                if not self.execute_line(os.fsencode(input(self._session.prompt))):
+                if editor:
+                    editor.docs = self._help.docs()
+                line = (editor.read_line if editor else input)(self._session.prompt)
+                if not self.execute_line(os.fsencode(line), may_repeat=True):
                     return
             except KeyboardInterrupt:
+                if editor:
+                    editor.cancel()
                 print_stderr("")
             except EOFError:
-                print_stderr("")
+                print_stderr("", end="" if editor else "\n")
                 return
             except OutputError:
                 raise
@@ -148,6 +181,12 @@ class Shell:
         errors, replies = run_pipe(self._session)
         self._print(Frame("+", b"errors: %d, replies: %d" % (errors, replies)))
         return 1 if errors else 0
+
+    @cached_property
+    def _help(self) -> Help:
+        from shoal.cli.shell.help import Help  # a single command does not need it
+
+        return Help(self._session)
 
     def _monitor_cluster(self) -> None:
         with closing(ClusterMonitor(self._session)) as monitor:

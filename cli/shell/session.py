@@ -36,6 +36,7 @@ from shoal.support.error_texts import KnownError
 
 _MAX_REDIRECTS = 16
 _NOTE_TIMEOUT = 2.0
+_DOCS_TIMEOUT = 5.0
 _DEFAULT_ADDRESS = Address(LOCAL_HOST, DEFAULT_PORT)
 
 
@@ -80,6 +81,11 @@ class Session:
             return "not connected> "
         database = f"[{self._database}]" if self._database else ""
         return escape(f"{self._client.address}{database}{'(TX)' if self._is_in_transaction else ''}> ")
+
+    @property
+    def login(self) -> list[Command]:
+        """The commands that repeat the session's AUTH and HELLO on a new connection."""
+        return [command for _, command in sorted(self._handshake.items())]
 
     def connection(self) -> BlockingClient:
         """Return the current connection, or a new one to the first server that accepts it.
@@ -155,6 +161,19 @@ class Session:
         if is_miss(reply):
             self._explain_miss()
         return reply
+
+    def command_docs(self) -> Frame:
+        """Return the reply to COMMAND DOCS, which may be an error.
+
+        It uses another connection, because the session's may be in a transaction, or have its replies off.
+        """
+        address = self._client.address if self._client else self.connection().address
+        with closing(BlockingClient(address, timeout=_DOCS_TIMEOUT, tls=self._tls)) as client:
+            for command in self.login:
+                client.send(command)
+                client.receive()  # the session has reported a failure
+            client.send(("COMMAND", "DOCS"))
+            return client.receive()
 
     def note_one_node(self, command: Sequence[bytes], node: Address | str) -> None:
         """Tell the user if a command reaches only one node of the cluster."""
