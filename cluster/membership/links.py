@@ -13,7 +13,7 @@ from shoal.cluster.events import LinkClosed
 from shoal.cluster.state.client_addresses import is_ip_address
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.former_addresses import FormerAddress
-from shoal.cluster.state.history import Kind, Note, error_tags
+from shoal.cluster.state.history import Kind, Note, Tag, error_tags
 from shoal.cluster.state.names import MAX_ADDRESS_LENGTH, bus_address, is_address, is_loopback
 from shoal.cluster.state.node import Link, Node
 
@@ -247,6 +247,9 @@ def clear_address(context: Context, node: Node, occupant: str) -> None:
     invite the occupant as a replacement.
     """
     context.log(Level.DEBUG, f"The address of node {node.id} is now used by another node")
+    if node.ip:
+        text = f"{node.id} has lost its address to another node: {node.ip}:{node.tcp_port or node.tls_port}"
+        context.record(Note(Kind.MEMBER, node.id, text, tags=(Tag.DISPLACED,)))
     if context.settings.replaces_lost_nodes:
         node.former_address = FormerAddress(node.ip, node.tcp_port, node.tls_port, node.bus_port)
     newcomer = context.view.nodes.get(occupant)

@@ -55,6 +55,8 @@ class Tag(StrEnum):
     DISCARDS = "discards"
     MAY_DISCARD = "may-discard"
     CANNOT_COMPARE = "cannot-compare"
+    DISPLACED = "displaced"
+    """Another node answers at a member's address. The text ends with that address, as IP:PORT."""
 
 
 _ERROR_PHRASES = {
