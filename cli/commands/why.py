@@ -14,14 +14,14 @@ from shoal.cli.diagnosis.reachability import closed_plain_ports, restart_advice
 from shoal.cli.diagnosis.root_cause import next_action
 from shoal.cli.diagnosis.rules import Diagnosis, with_formatted_evidence
 from shoal.cli.diagnosis.settings import examine_settings
-from shoal.cli.diagnosis.subjects import find_subject, names_unlisted_node
+from shoal.cli.diagnosis.subjects import Subject, find_subject, names_unlisted_node
 from shoal.cli.errors import CliError, ConnectionLostError
 from shoal.cli.local.ports import closed_ports
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Credentials
 from shoal.cli.observe.databases import database_rows
 from shoal.cli.observe.observer import Observer
-from shoal.cli.observe.wording import describe_event, is_detail
+from shoal.cli.observe.wording import EventRow, describe_event, is_detail
 from shoal.cli.topology.liveness import remedy_for_refusal
 from shoal.cli.topology.names import NodeNames
 from shoal.cli.topology.reports import with_names
@@ -29,6 +29,7 @@ from shoal.cli.topology.views import Topology
 from shoal.cluster.slot_sets import ranges_of
 
 _EVENTS_SHOWN = 8
+_EVENTS_ON_A_TERMINAL = 3
 _MAX_ROUNDS = MIN_ROUNDS + 2
 
 
@@ -66,23 +67,26 @@ async def run_why(
         each for each in observer.timeline.events if subject.appears_in(each.note) and not is_detail(each)
     ]
     rows = [describe_event(event, poll) for event in events[-_EVENTS_SHOWN:]]
-    for fact in subject.facts:
-        printer.line(with_names(fact, poll.topology, printer))
-    for note in subject.notes:
-        printer.line(note)
-    _print_findings([*problems, *cautions], action, poll.topology, printer)
-    if action is not None and (credentials.password is not None or credentials.tls is not None):
+    needs_login = credentials.password is not None or credentials.tls is not None
+    # A person wants the worst problem first. A mere warning follows the answer about a node, slot or key.
+    has_findings_first = printer.is_brief and bool(problems or (cautions and subject.kind == "cluster"))
+    if not has_findings_first:
+        _print_facts(subject, poll.topology, printer)
+    _print_findings([*problems, *cautions], action, poll.topology, printer, is_first=has_findings_first)
+    if action is not None and needs_login:
         printer.line("The command needs the same login and TLS options as this one.")
+    if has_findings_first:
+        printer.line()
+        _print_facts(subject, poll.topology, printer)
     whole = "cluster" if poll.is_cluster else "server"
     if not relevant:
         printer.ok(f"No problem affects this {whole if subject.kind == 'cluster' else subject.kind}.")
     if len(problems) < sum(not finding.is_warning for finding in findings):
         printer.warning(f"The {whole} has other problems: shoal why cluster {seed}")
-    if rows:
-        printer.line()
-        printer.step("Recent events")
-    for row in rows:
-        printer.line(str(row))
+    if not printer.is_brief:
+        _print_events(rows, printer)
+    elif relevant:
+        _print_events(rows[-_EVENTS_ON_A_TERMINAL:], printer)
     printer.document(
         {
             "subject": subject.kind,
@@ -98,21 +102,41 @@ async def run_why(
     return 1 if problems else 0
 
 
+def _print_facts(subject: Subject, view: Topology, printer: Printer) -> None:
+    for fact in subject.facts:
+        if not (printer.is_brief and fact in subject.details):
+            printer.line(with_names(fact, view, printer))
+    for note in subject.notes:
+        printer.line(note)
+
+
+def _print_events(rows: Sequence[EventRow], printer: Printer) -> None:
+    if rows:
+        printer.line()
+        printer.step("Recent events")
+    for row in rows:
+        printer.line(str(row))
+
+
 def _print_findings(
-    findings: Sequence[Finding], action: Finding | None, view: Topology, printer: Printer
+    findings: Sequence[Finding], action: Finding | None, view: Topology, printer: Printer, *, is_first: bool
 ) -> None:
     """Print each cause with its advice, and then one line for each symptom.
 
+    On a terminal, a warning also gets only one line while there is a problem to solve.
     Of the commands that can lose data, only that of `action` is shown, and after all other advice.
     """
     causes = [each for each in findings if not each.is_symptom] or findings
+    if printer.is_brief:
+        causes = [each for each in causes if not each.is_warning] or causes
     for finding in causes:
-        printer.line()
+        if not (is_first and finding is causes[0]):
+            printer.line()
         _print_summary(finding, view, printer)
         for line in (*finding.evidence, f"What to do: {finding.advice}"):
             printer.line(f"   {line}")
         if finding.safe_command:
-            printer.line(f"      {finding.safe_command}")
+            _print_command(finding.safe_command, printer)
     if action is not None and action.last_resort is not None and action.loses_data:
         if action is not causes[-1]:
             printer.line()
@@ -124,6 +148,14 @@ def _print_findings(
         printer.step("Related")
         for finding in symptoms:
             _print_summary(finding, view, printer)
+
+
+def _print_command(command: str, printer: Printer) -> None:
+    """Print a command line. On a terminal, each command of a chain has its own row."""
+    *earlier, last = command.split(" && ") if printer.is_brief else [command]
+    for each in earlier:
+        printer.line(f"      {each} &&")
+    printer.line(f"      {last}")
 
 
 def _print_summary(finding: Finding, view: Topology, printer: Printer) -> None:

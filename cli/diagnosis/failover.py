@@ -15,13 +15,16 @@ from shoal.cli.topology.conditions import has_structured_conditions, possible_wi
 from shoal.cli.topology.remedies import (
     shell_command,
 )
+from shoal.cluster.health import clean_stops
+from shoal.cluster.health.copy_status import CopyStatus
 from shoal.cluster.quorum import is_majority, majority
-from shoal.cluster.state.history import Kind, Tag
+from shoal.cluster.state.history import OUTDATED, Kind, Tag
 
 _ELECTION_TIMEOUTS = 5
 """Elections repeat after about four node timeouts."""
 _RANK_SECONDS_PER_REPLICA = 2
 """Each attempt also waits a second per rank, and a restarted replica ranks after all that are in sync."""
+_PROOFS_OF_OLD_DATA = (OUTDATED, clean_stops.BEHIND, CopyStatus.BEHIND.value)
 
 
 def lost_majority(poll: ClusterPoll) -> Iterator[Finding]:
@@ -150,7 +153,8 @@ def _why_not_promoted(poll: ClusterPoll, primary: Member, replica: Member, repor
         reason = "cluster-replica-no-failover is set, or replica-priority is 0"
     elif outdated or _is_too_old(report, evidence):
         cause = "replica-too-old"
-        reason = "its data is too old"
+        is_behind = _is_known_to_be_behind(report, [*outdated, *evidence])
+        reason = "its data is too old" if is_behind else "it cannot prove that it has all writes"
         evidence = outdated or [_age_of_data(report, has_own_reason=bool(evidence)), *evidence]
     else:
         cause = "election"
@@ -171,6 +175,13 @@ def _is_too_old(report: NodeReport, election_events: list[str]) -> bool:
         return "replica-too-old" in map(older_servers.infer_replica_condition, election_events)
     limit = _validity_seconds(report)
     return bool(limit) and not 0 <= report.number("master_link_down_since_seconds") <= limit
+
+
+def _is_known_to_be_behind(report: NodeReport, reasons: list[str]) -> bool:
+    """Whether a replica lacks writes or has been away for too long, as opposed to being merely doubted."""
+    limit = _validity_seconds(report)
+    has_been_away = 0 < limit < report.number("master_link_down_since_seconds")
+    return has_been_away or any(proof in reason for proof in _PROOFS_OF_OLD_DATA for reason in reasons)
 
 
 def _validity_seconds(report: NodeReport) -> float:

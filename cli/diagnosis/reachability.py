@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
+from dataclasses import replace
 
 from shoal.cli.diagnosis.finding import Finding, LastResort
 from shoal.cli.network.addresses import Address
@@ -11,6 +12,7 @@ from shoal.cli.observe.wording import duration, listing, slot_names
 from shoal.cli.topology import older_servers
 from shoal.cli.topology.conditions import has_structured_conditions
 from shoal.cli.topology.liveness import remedy_for_refusal
+from shoal.cli.topology.lost_nodes import primary_for_replacement
 from shoal.cli.topology.remedies import (
     node_command,
     running_spares,
@@ -169,7 +171,7 @@ def unreadable_nodes(poll: ClusterPoll) -> Iterator[Finding]:
         if member.report is not None or is_unread or has_wrong_address(poll, member):
             continue
         if poll.is_down(member.id):
-            yield _node_down(poll, member)
+            yield _with_replacement(poll, member, _node_down(poll, member))
         else:
             yield Finding(
                 "node-unreadable",
@@ -217,6 +219,37 @@ def _node_down(poll: ClusterPoll, member: Member) -> Finding:
         [member.id],
         can_stop_cluster=bool(member.slots),
         last_resort=_go_on_without(poll, member),
+    )
+
+
+def _with_replacement(poll: ClusterPoll, lost: Member, finding: Finding) -> Finding:
+    """Advise the next step for a node that has come back without its files: add it, then remove its old ID.
+
+    A single shard and a self-managing cluster do both by themselves. Neither step works during an outage.
+    """
+    view = poll.topology
+    node = lost.occupant
+    is_served = not poll.uncovered and all(owner.report for owner in poll.owners)
+    if node is None or not (poll.is_cluster and is_served) or poll.is_self_managing or view.single_shard:
+        return finding
+    if node.id in poll.members:
+        return replace(
+            finding,
+            summary=f"The former {node.address} is still listed: another node has taken its address.",
+            evidence=[f"Its id starts with {lost.id[:8]}, and that of the new member with {node.id[:8]}"],
+            advice="Remove that entry, unless you can still start a node with its files.",
+        )
+    if not lost.has_restarted_empty:
+        return finding
+    primary = poll.members.get(primary_for_replacement(view, lost.id) or "")
+    role = () if node.is_witness or primary is None else ("--primary-id", primary)
+    return replace(
+        finding,
+        summary=f"{lost} has restarted without its files, and is no longer a member.",
+        evidence=["It has a new id, no keys and no peers"],
+        advice="Add it to the cluster again.",
+        safe_command=shell_command("add-node", node.address, view.seed, *role),
+        last_resort=None,
     )
 
 

@@ -41,6 +41,14 @@ def too_few_voters(poll: ClusterPoll, *, is_new: bool = False) -> Iterator[Findi
     summary = f"{outvoted}, so no replica can take over."
     if is_new:
         summary = f"{outvoted}: there will be no automatic failover with fewer than {SAFE_NODES}."
+    is_shoal = ["shoal_version" in fields for fields in poll.states.values() if "run_id" in fields]
+    if not is_new and (spares := _replicas_for_third_shard(poll)):
+        advice = f"Automatic failover needs {SAFE_NODES} primaries, so make a shard of {listing(spares)}."
+        if all(is_shoal):
+            advice += " To keep two shards, set cluster-replicas-vote yes on all nodes instead."
+        command = _new_shard_command(poll.owners[0], *spares)
+        yield replace(finding, summary=summary, advice=advice, safe_command=command)
+        return
     advice = f"Automatic failover needs {SAFE_NODES} primaries, or cluster-replicas-vote yes on all nodes."
     if not has_replicas or len(poll.members) < SAFE_NODES:
         advice = ""
@@ -48,13 +56,30 @@ def too_few_voters(poll: ClusterPoll, *, is_new: bool = False) -> Iterator[Findi
         summary = "Too few nodes vote, so there is no automatic failover."
         advice = "Set cluster-replicas-vote yes on all."
     command = ""
-    is_shoal = ["shoal_version" in fields for fields in poll.states.values() if "run_id" in fields]
     if not all(is_shoal):
         advice += " Only Shoal has that directive."
     elif len(is_shoal) == len(poll.members):
         advice += " Set it now, and in their configuration."
         command = shell_command("call", view.seed, "CONFIG", "SET", "cluster-replicas-vote", "yes")
     yield replace(finding, summary=summary, advice=advice, safe_command=command)
+
+
+def _replicas_for_third_shard(poll: ClusterPoll) -> list[Member]:
+    """Choose a primary and a replica for a third shard, as far as the two shards keep a replica in sync."""
+    if len(poll.owners) != SAFE_NODES - 1 or len(poll.live) < len(poll.members):
+        return []
+    in_sync = ([each for each in poll.replicas_of(owner) if _is_in_sync(poll, each)] for owner in poll.owners)
+    return [spare for replicas in in_sync for spare in replicas[1:]][:2]
+
+
+def _new_shard_command(seed: Member, primary: Member, *replicas: Member) -> str:
+    """Return the command line that takes replicas out of their shards, and makes a new shard of them."""
+    steps = [shell_command("del-node", seed, primary), shell_command("add-node", primary, seed)]
+    for replica in replicas:
+        steps.append(shell_command("del-node", seed, replica))
+        steps.append(shell_command("add-node", replica, seed, "--primary-id", primary))
+    steps.append(shell_command("rebalance", seed, "--use-empty-primaries"))
+    return " && ".join(steps)
 
 
 def incomplete_single_shard(poll: ClusterPoll) -> Iterator[Finding]:

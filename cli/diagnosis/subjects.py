@@ -38,6 +38,8 @@ class Subject:
     slots: int
     notes: Sequence[str] = ()
     """The warnings about a set-up that may be intended, with their advice."""
+    details: Sequence[str] = ()
+    """Those of the `facts` that a terminal leaves out."""
 
     def is_affected(self, finding: Finding, poll: ClusterPoll) -> bool:
         """Whether a finding concerns this subject. While the cluster is down, its possible causes all do."""
@@ -86,7 +88,8 @@ def find_subject(
         hint = [f"For slot {text}, add --as slot."] if is_slot and kind is None else []
         (member,) = matches
         facts = [_role(poll, member), *_database_facts(poll, among=member.slots), *hint]
-        return Subject("node", facts, _shard(poll, member), member.slots)
+        details = _empty_databases(poll, among=member.slots)
+        return Subject("node", facts, _shard(poll, member), member.slots, details=details)
     if not poll.is_cluster:
         if kind == "slot":
             raise CliError(f"{poll.topology.seed} is not in cluster mode, so it has no slots")
@@ -120,18 +123,22 @@ def _cluster_subject(poll: ClusterPoll) -> Subject:
     answers = "The node answers." if len(poll.members) == len(poll.live) == 1 else answers
     facts = [*_single_shard_facts(poll), *_database_facts(poll)] if poll.is_cluster else [_STANDALONE]
     notes = [str(each) for each in run_rules(poll, RESILIENCE_RULES) if each.may_be_intended]
-    return Subject("cluster", [answers, *facts], frozenset(poll.members), ALL_SLOTS, notes)
+    details = _empty_databases(poll) if poll.is_cluster else []
+    return Subject("cluster", [answers, *facts], frozenset(poll.members), ALL_SLOTS, notes, details)
 
 
 def _database_facts(poll: ClusterPoll, among: int = ALL_SLOTS) -> list[str]:
     """A line for each database that may have keys, and one for the empty ones of each primary."""
-    rows = [row for row in database_rows(poll) if among >> row.slot & 1]
+    used = [_place_of(row) for row in database_rows(poll) if among >> row.slot & 1 and row.keys != 0]
+    return used + _empty_databases(poll, among)
+
+
+def _empty_databases(poll: ClusterPoll, among: int = ALL_SLOTS) -> list[str]:
     empty: dict[str | None, list[int]] = {}
-    for row in rows:
-        if row.keys == 0:
+    for row in database_rows(poll):
+        if among >> row.slot & 1 and row.keys == 0:
             empty.setdefault(row.node, []).append(row.number)
-    used = [_place_of(row) for row in rows if row.keys != 0]
-    return used + [f"{node} has the empty {name_databases(numbers)}." for node, numbers in empty.items()]
+    return [f"{node} has the empty {name_databases(numbers)}." for node, numbers in empty.items()]
 
 
 def _place_of(row: DatabaseRow) -> str:

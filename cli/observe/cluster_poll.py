@@ -5,19 +5,23 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
+from math import inf
 
 from shoal.cli.errors import CliError, ConnectionLostError, ReplyError
-from shoal.cli.network.addresses import Address
+from shoal.cli.network.addresses import MAX_PORT, Address
 from shoal.cli.observe.events import NodeEvent
 from shoal.cli.observe.node_report import NodeReport
 from shoal.cli.topology.conditions import InfoByNode
 from shoal.cli.topology.endpoints import Endpoints
 from shoal.cli.topology.liveness import is_down
+from shoal.cli.topology.lost_nodes import replaced_nodes
 from shoal.cli.topology.migrations import Migration
-from shoal.cli.topology.views import LiveNode, NodeEntry, Topology, Unreachable
+from shoal.cli.topology.views import LiveNode, NodeEntry, Topology, Unreachable, is_outside_any_cluster
 from shoal.cluster.slot_sets import ALL_SLOTS
+from shoal.cluster.state.history import Kind, Tag
 
 _NODE_ID = re.compile(r"\b[0-9a-z]{40}\b")
+_FINAL_ADDRESS = re.compile(r" (?P<ip>[0-9a-f.:]{2,45}):(?P<port>[0-9]{1,5})$")
 
 Results = Mapping[Address, NodeReport | CliError | None]
 """What each probe has last found. None means that it has not finished yet."""
@@ -37,6 +41,8 @@ class Member:
     """Why it cannot be read at its announced address."""
     other_node_id: str = ""
     """The id of another node that answers there."""
+    occupant: LiveNode | None = None
+    """That node, if the tool has read it."""
     slots: int = 0
     is_linked: bool = False
     """For a standalone server: whether its primary or a replica has a working link to it."""
@@ -65,9 +71,17 @@ class Member:
         """Whether the tool or a peer has found another node in its place."""
         return bool(self.other_node_id) or "noaddr" in self.entry.flags
 
+    @property
+    def has_restarted_empty(self) -> bool:
+        """Whether a node without peers, slots or keys runs in its place, as after the loss of its files."""
+        node = self.occupant
+        return node is not None and is_outside_any_cluster(node.view) and not node.may_have_keys
+
     def __str__(self) -> str:
         if self.report is not None:
             return str(self.report.node.address)
+        if self.has_restarted_empty:  # no other member has its address
+            return str(self.announced)
         return str(self.announced) if self.entry.is_addressable and not self.other_node_id else self.id[:8]
 
 
@@ -154,6 +168,18 @@ class ClusterPoll:
             peer: view for peer, view in self.live.items() if peer is not member and member.id in view.entries
         }
 
+    def former_addresses(self, member: Member) -> list[Address]:
+        """Where a member was before another node took its address, as far as its peers still tell."""
+        texts = (
+            text
+            for report in self.live.values()
+            for text in report.recent_event_texts(Kind.MEMBER, member.id, inf, tag=Tag.DISPLACED)[-1:]
+        )
+        matches = filter(None, map(_FINAL_ADDRESS.search, texts))
+        found = [Address(each["ip"], int(each["port"])) for each in matches]
+        found.append(Address(member.entry.hostname, member.entry.port))
+        return [address for address in found if address.host and 0 < address.port <= MAX_PORT]
+
     def with_addresses(self, text: str) -> str:
         """Replace node ids with addresses."""
         return _NODE_ID.sub(lambda found: str(self.members.get(found[0], found[0][:8])), text)
@@ -193,9 +219,17 @@ def cluster_members(
         if _has_no_address(entry) and node_id in by_id:
             entries[node_id] = by_id[node_id].node.entry
     candidates = (endpoints or Endpoints(reference.node.address)).candidates(entries.values())
-    return [
+    members = [
         _find_member(entry, by_id.get(entry.id), candidates[entry.id], results) for entry in entries.values()
     ]
+    successors = {old: new for view in views for old, new in replaced_nodes(view.node).items()}
+    for member in members:
+        if not (member.report or member.occupant) and (there := by_id.get(successors.get(member.id, ""))):
+            member.occupant = there.node
+            if member.has_restarted_empty:
+                member.announced = there.node.address
+                member.other_node_id = there.node.id
+    return members
 
 
 def _newest_entries(views: Iterable[NodeReport]) -> dict[str, NodeEntry]:
@@ -239,4 +273,5 @@ def _find_member(
         member.entry = there.node.entry
     else:
         member.other_node_id = there.node.id
+        member.occupant = there.node
     return member

@@ -86,11 +86,18 @@ class Observer:
             announced = [
                 address for member in members if member.entry.is_addressable for address in member.probed
             ]
-            if not (added := self._probe_only([*working, *announced[:MAX_NODES]])):
+            wanted = [*announced, *self._former_addresses()]
+            if not (added := self._probe_only([*working, *wanted[:MAX_NODES]])):
                 break
             await _read(added, timeout)
             self._combine()
         self._collect_events()
+
+    def _former_addresses(self) -> list[Address]:
+        """Return where the members that have lost their address may run again, under a new ID."""
+        lost = [member for member in self.poll.members.values() if "noaddr" in member.entry.flags]
+        found = [address for member in lost for address in self.poll.former_addresses(member)]
+        return [*self._local, *found] if lost else []
 
     def _collect_events(self) -> None:
         """Add the events of the latest poll to the timeline."""

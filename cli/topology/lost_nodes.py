@@ -26,8 +26,13 @@ def is_former_identity(entry: NodeEntry, node: LiveNode, view: Topology) -> bool
         return False
     if entry.hostname and entry.port == node.entry.port:
         return True
-    lists = (member.cluster_info.get("cluster_replaced_nodes", "") for member in view.nodes)
-    return any(f"{entry.id}={node.id}" in each for each in lists)
+    return any(replaced_nodes(member).get(entry.id) == node.id for member in view.nodes)
+
+
+def replaced_nodes(viewer: LiveNode) -> dict[str, str]:
+    """Map the ID of each member that has lost its address to that of the new node which answers there."""
+    pairs = (pair.partition("=") for pair in viewer.cluster_info.get("cluster_replaced_nodes", "").split(","))
+    return {old: new for old, _, new in pairs if new}
 
 
 def primary_for_replacement(view: Topology, lost_id: str) -> str | None:

@@ -11,7 +11,8 @@ import pytest
 from shoal import Cluster
 from shoal.cli.local.selection import select_to_connect
 from shoal.cli.supervisor.ports import reserve_port
-from tests.cli.conftest import shoal, shoal_process
+from tests.cli.conftest import shoal, shoal_command, shoal_process
+from tests.cli.terminals import on_terminal
 from tests.observing.tools import PATIENT, expect
 from tests.patience import attempts
 from tests.peers import REDIS7_SERVER, needs
@@ -168,6 +169,22 @@ def test_the_advice_for_a_dead_local_node_names_its_commands(tmp_path, monkeypat
     finally:
         for record in tmp_path.rglob("cluster.json"):
             shoal("down", "--dir", record.parent)
+
+
+def test_a_terminal_gets_the_worst_problem_first_and_a_pipe_all_facts(tmp_path):
+    whole = ("--cluster-whole-databases", "yes", "--cluster-databases", "16")
+    with running_cluster(tmp_path, 1, 1, *whole, "--cluster-node-timeout", "1000") as (primary, replica):
+        replica.kill()
+        expect(["node-down"], "cluster", primary.address)
+        arguments = ("why", "cluster", primary.address)
+        status, lines = on_terminal(shoal_command(*arguments))
+        piped = shoal(*arguments)
+    assert status == piped.status == 1
+    assert lines[0] == f"[ERR] {replica.address} is down: its process is not running."
+    assert [sum("What to do" in line for line in each) for each in (lines, piped.lines)] == [1, 2]
+    assert f"[WARNING] {primary.address} has no working replica." in lines
+    assert piped.lines[0] == "1 of 2 nodes answer." and piped.lines[0] in lines
+    assert "empty databases" in piped.lines[1] and piped.lines[1] not in lines
 
 
 def test_clock_set_back():

@@ -290,7 +290,7 @@ def replica_empty(server: ServerParts, cluster: ClusterMode) -> str:
 def replica_too_old(server: ServerParts, cluster: ClusterMode) -> str:
     """Report a replica of a failed primary that has missed too much to start an election."""
     is_active = _has_failed_primary(cluster) and cluster.machine.has_outdated_copy
-    return "cannot take over, because its data is too old" if is_active else ""
+    return "cannot take over, because it cannot prove that it has all writes" if is_active else ""
 
 
 def _has_failed_primary(cluster: ClusterMode) -> bool:

@@ -30,6 +30,9 @@ def run_remedy(cluster, node, **options):
 
 def run_line(cluster, line, **options):
     """Run a printed command line, and return its exit status."""
+    first, _, rest = line.partition(" && ")
+    if rest:
+        return run_line(cluster, first, **options) or run_line(cluster, rest, **options)
     nodes = {"{}:{}".format(*each.address): each for each in cluster.alive}
     match shlex.split(line):
         case ["shoal", "cli", "-h", host, "-p", port, *words]:

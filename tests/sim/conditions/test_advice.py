@@ -3,14 +3,16 @@
 test_remedies.py does the same for the conditions that nodes report.
 """
 
+import os
 import re
 
 import pytest
 
 from shoal.cluster.settings import Layout
+from shoal.cluster.slots import key_slot
 from tests.sim.conditions.asking import explain, run_line, run_remedy, why
 from tests.sim.conditions.clusters import filled
-from tests.sim.durable.durable_shard import KEY
+from tests.sim.durable.durable_shard import KEY, shut_down
 from tests.sim.failover.unfit_primary import start
 from tests.sim.migration import move
 from tests.sim.nodes.cluster import Cluster, tag_of
@@ -41,7 +43,7 @@ def assert_cured(cluster, key=KEY, value="before"):
     cluster.run(500)
     assert run_tool(cluster, "check", "--strict")[0] == 0
     assert why(cluster, None) == {}
-    assert cluster.ask(cluster.owner_of(0), "GET", key) == value
+    assert cluster.ask(cluster.owner_of(key_slot(os.fsencode(key))), "GET", key) == value
 
 
 def test_an_open_slot_is_closed():
@@ -155,6 +157,54 @@ def test_voting_replicas_restore_the_failover_of_two_shards():
     assert run_tool(cluster, "check")[1]["availability"] == []
     primary.kill()
     cluster.run_until(lambda: replica.server.is_primary, "the replica takes over")
+
+
+def test_a_spare_replica_restores_the_third_shard():
+    cluster, *_ = start(2, (2,))
+    finding, _ = diagnosed(cluster, "too-few-voters")
+    assert run_line(cluster, finding["command"]) == 0
+    cluster.run(10_000)
+    assert_cured(cluster)
+    assert sum(node.view.myself.owns_slots for node in cluster.nodes) == 3
+
+
+@pytest.mark.parametrize("role", ["primary", "replica"])
+def test_a_node_that_has_restarted_empty_is_added_again_and_then_its_old_id_is_removed(role):
+    cluster, primary, replica = start(1, (1, 1))
+    node, seed = (primary, replica) if role == "primary" else (replica, primary)
+    node.kill()
+    cluster.run(5000)
+    node.storage.erase()
+    node.start()
+    cluster.run(5000)
+    document = explain(cluster, seed)
+    assert document["findings"][0]["summary"].startswith(f"{address(node)} has restarted without its files")
+    assert document["command"].startswith(f"shoal add-node {address(node)} ") and not document["loses_data"]
+    assert run_line(cluster, document["command"]) == 0
+    assert why(cluster, seed)["node-down"]["summary"].startswith(f"The former {address(node)} ")
+    assert run_tool(cluster, f"why {address(node)}", first=seed)[1]["subject"] == "node"
+    assert run_remedy(cluster, seed) == 0
+    assert_cured(cluster)
+    assert node.view.myself.primary.id == seed.id
+
+
+def test_only_a_copy_that_lacks_writes_is_called_too_old():
+    def summary_after(*, has_missed_a_write):
+        cluster, primary, replica = start(1, appendonly=True)
+        if has_missed_a_write:
+            cluster.ask(replica, "CONFIG", "SET", "masteruser", "nobody", "masterauth", "wrong")
+            cluster.ask(primary, "CLIENT", "KILL", "TYPE", "replica")
+            cluster.ask(primary, "SET", KEY, "missed")
+            shut_down(cluster, primary)
+        else:
+            replica.kill()
+            primary.kill()
+            replica.start()
+        cluster.run(5000)
+        return why(cluster, replica)["replica-too-old"]["summary"]
+
+    assert summary_after(has_missed_a_write=True).endswith("its data is too old.")
+    assert summary_after(has_missed_a_write=False).endswith("it cannot prove that it has all writes.")
 
 
 def test_added_replicas_give_a_durable_shard_its_quorum_and_then_a_spare():
