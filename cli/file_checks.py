@@ -17,7 +17,7 @@ from shoal.cli.errors import CliError
 from shoal.node.persistence import doubt_format
 from shoal.node.persistence.aof_manifest import ManifestError, parse_manifest
 from shoal.node.persistence.aof_reader import AofReader
-from shoal.node.persistence.errors import AofError, RdbError
+from shoal.node.persistence.errors import AofError, NewerFormatError, RdbError
 from shoal.node.persistence.rdb_format import END, SIGNATURES
 from shoal.node.persistence.rdb_reader import (
     Auxiliary,
@@ -49,6 +49,8 @@ class SnapshotReport:
     types: Counter[str] = field(default_factory=Counter)
     auxiliary: dict[str, str] = field(default_factory=dict)
     error: str = ""
+    is_newer: bool = False
+    """Whether the error is no damage, but a format that only newer servers read."""
 
     def count(self, event: Event, now_ms: int) -> None:
         if isinstance(event, RdbEntry | SkippedKey):
@@ -167,6 +169,7 @@ def _feed_snapshot(report: SnapshotReport, reader: RdbReader, chunk: bytes, now_
             report.count(event, now_ms)
     except RdbError as error:
         report.error = str(error)
+        report.is_newer = isinstance(error, NewerFormatError)
     report.version = reader.version
     report.offset = reader.offset
     return not report.error

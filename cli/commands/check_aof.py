@@ -33,6 +33,8 @@ async def run_check_aof(path: Path, printer: Printer, *, fix: bool, yes: bool) -
         report = await run_file_io(file, lambda file=file: check_aof(file, unix_ms()))  # type: ignore[misc]
         if not is_manifest:
             _refuse_other_file(file, report)
+        if report.snapshot is not None and report.snapshot.is_newer:
+            raise CliError(f"cannot check {report.name}: {report.error}")
         reports.append(report)
         _print_aof_report(report, printer)
         if not report.is_valid:

@@ -204,7 +204,7 @@ class Restore(Command):
 
 class CheckRdb(Command):
     name = "check-rdb"
-    summary = "validate and summarize a snapshot file; exit status 1 if it is damaged"
+    summary = "validate and summarize a snapshot file; exit status 1 if it cannot be loaded"
     examples = "  shoal check-rdb /var/lib/shoal/dump.rdb"
 
     def add_options(self, parser: ArgumentParser) -> None:

@@ -7,6 +7,17 @@ class RdbError(Exception):
     """The input is not RDB data, is corrupt, or uses an unsupported feature."""
 
 
+class NewerFormatError(RdbError):
+    """The input may be intact, but only a newer Redis or Valkey can read it."""
+
+    def __init__(self, reason: str) -> None:
+        super().__init__(
+            f"{reason}. This format is that of a newer Redis or Valkey: "
+            "load the data into that server, and copy it from there with shoal import"
+        )
+        self.reason = reason
+
+
 class DuplicateElementError(RdbError):
     """A set, hash or sorted set contains a duplicate."""
 

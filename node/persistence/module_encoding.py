@@ -19,7 +19,7 @@ from struct import Struct, pack, unpack
 from typing import Generic, TypeVar
 
 from shoal.node.dataset.types.module_values import MAX_VERSION, Float32, Item, Loading, Pages, Saved
-from shoal.node.persistence.errors import NeedMore, RdbError
+from shoal.node.persistence.errors import NeedMore, NewerFormatError, RdbError
 from shoal.node.persistence.lzf import (
     COMPRESSED_ZEROS,
     MAX_INSTRUCTION_BYTES,
@@ -346,7 +346,9 @@ class SavedReader(Generic[S]):
 
     def __init__(self, cls: type[S], version: int) -> None:
         if version not in cls.versions:
-            raise RdbError(f"version {version} of the module type {cls.type_name} is not supported")
+            reason = f"version {version} of the module type {cls.type_name} is not supported"
+            is_newer = cls.is_built_in and version > max(cls.versions)
+            raise NewerFormatError(reason) if is_newer else RdbError(reason)
         self._name = cls.type_name
         self._items = ItemReader(version)
         self._loading = _load(cls, self._items)

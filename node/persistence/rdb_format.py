@@ -21,7 +21,9 @@ VALKEY_VERSION_OF_EXPIRING_FIELDS = 80
 RDB_VERSION_OF_REDIS_8_8 = 14
 """Written only if a value needs it, as an array does. Valkey has no equivalent."""
 
-SIGNATURES = (b"REDIS", b"VALKEY")
+COMPRESSED_SIGNATURE = b"VCS"
+"""The start of a snapshot that Valkey 9.2 has compressed as a whole."""
+SIGNATURES = (b"REDIS", b"VALKEY", COMPRESSED_SIGNATURE)
 
 CHECKSUM_SINCE_VERSION = 5
 
@@ -34,6 +36,11 @@ _FIRST_DIFFERENT_TYPE = 22
 def readable_version(version: int) -> bool:
     """Whether the version is supported: up to Redis 8.12 and Valkey 9.2, except for unsupported types."""
     return 1 <= version <= _NEWEST_REDIS_VERSION or version in _VALKEY_VERSIONS
+
+
+def is_newer_version(version: int) -> bool:
+    """Whether this version may have types and opcodes that Shoal lacks. In an older one, they mean damage."""
+    return version > RDB_VERSION_OF_REDIS_8_8 and version != VALKEY_VERSION_OF_EXPIRING_FIELDS
 
 
 def is_valkey_version(version: int) -> bool:

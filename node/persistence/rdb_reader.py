@@ -16,7 +16,7 @@ from shoal.node.dataset.types.values import Value, is_empty, type_name
 from shoal.node.implementation import IS_COMPILED
 from shoal.node.persistence import rdb_format as rdb
 from shoal.node.persistence.crc64 import crc64
-from shoal.node.persistence.errors import NeedMore, RdbError, UnknownModuleError
+from shoal.node.persistence.errors import NeedMore, NewerFormatError, RdbError, UnknownModuleError
 from shoal.node.persistence.migration_records import REDIS_TASK_FIELD, parse_redis_task, read_valkey_import
 from shoal.node.persistence.module_encoding import AFTER_KEYS, IN_DATABASE, SavedReader, decode_id, skip_item
 from shoal.node.persistence.rdb_source import RdbSource
@@ -231,7 +231,7 @@ class RdbReader:
         try:
             self._value = ValueReader(rdb.object_type(kind, self.version))
         except RdbError as error:
-            raise RdbError(f"cannot load the key {key!r}: {error}") from None
+            raise self._unsupported(f"cannot load the key {key!r}: {error}") from None
         self._read_value(source, self._value)
 
     def _read_value(self, source: RdbSource, reader: ValueReader) -> None:
@@ -239,6 +239,8 @@ class RdbReader:
         start = source.position
         try:
             value = reader.read(source)
+        except NewerFormatError as error:
+            raise NewerFormatError(f"cannot load the key {self._key!r}: {error.reason}") from None
         except RdbError as error:
             if not (self._skips_unknown_types and isinstance(error, UnknownModuleError)):
                 raise RdbError(f"cannot load the key {self._key!r}: {error}") from None
@@ -280,14 +282,21 @@ class RdbReader:
 
     def _read_header(self, header: bytes) -> None:
         """Take the version from the first nine bytes, such as `REDIS0010`. Raises RdbError."""
+        if header.startswith(rdb.COMPRESSED_SIGNATURE):
+            raise NewerFormatError(
+                "Valkey 9.2 has compressed the whole snapshot, which it does not do with rdbcompression yes"
+            )
         for magic in rdb.SIGNATURES:
             digits = header.removeprefix(magic)
             if len(digits) < len(header) and digits.isdigit():
                 self.version = int(digits)
                 if not rdb.readable_version(self.version):
-                    raise RdbError(f"RDB version {self.version} is not supported")
+                    raise self._unsupported(f"RDB version {self.version} is not supported")
                 return
         raise RdbError("not RDB data: it does not begin with a known signature")
+
+    def _unsupported(self, reason: str) -> RdbError:
+        return NewerFormatError(reason) if rdb.is_newer_version(self.version) else RdbError(reason)
 
     def _read_opcode(self, opcode: int, source: RdbSource) -> None:
         """Read an opcode's operands, and update the state or emit an event."""
@@ -326,9 +335,9 @@ class RdbReader:
         elif resolved == rdb.VALKEY_SLOT_IMPORT:
             self._add_migration(lambda: read_valkey_import(source))
         elif resolved in rdb.UNSUPPORTED_OPCODES:
-            raise RdbError(f"it holds {rdb.UNSUPPORTED_OPCODES[resolved]}")
+            raise self._unsupported(f"it holds {rdb.UNSUPPORTED_OPCODES[resolved]}")
         elif resolved != rdb.KEY_NOT_EVICTED:
-            raise RdbError(f"unknown opcode {opcode}")
+            raise self._unsupported(f"unknown opcode {opcode}")
 
     def _add_migration(self, read: Callable[[], Handoff | None]) -> None:
         """Report a slot migration of Redis or Valkey in the auxiliary field that Shoal has for its own.

@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from shoal.cluster.state.handoff_state import format_ranges
-from shoal.node.persistence.errors import RdbError
+from shoal.node.persistence.errors import NewerFormatError, RdbError
 from shoal.node.persistence.rdb_loader import RdbLoader
 from shoal.node.resp.replies import OK, CommandError, Reply
 from shoal.node.runtime.disk.aof import AppendOnlyFile
@@ -85,7 +85,8 @@ def _load_last_snapshot(
     try:
         loader = yield from load_rdb(server, path, keep_expired=is_replica, disk=disk)
     except (RdbError, OSError) as error:
-        log.warning(f"Internal error in RDB reading: {error}")
+        if not isinstance(error, NewerFormatError):
+            log.warning(f"Internal error in RDB reading: {error}")
         log.warning("Terminating server after rdb file reading failure.")
         raise RdbError(f"Fatal error loading the DB {path.absolute()}: {error}") from None
     # The auxiliary fields have the pops that no client has acknowledged, and the keys of unanswered MIGRATEs.
