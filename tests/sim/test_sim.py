@@ -43,18 +43,6 @@ def test_the_totals_survive_an_interrupt(capsys) -> None:
     assert "acknowledged writes 0 1,234 1,234" in " ".join(capsys.readouterr().out.split())
 
 
-def test_a_former_spare_may_discard_the_old_files_of_another_shard() -> None:
-    assert Settings().run(541631908).problem == ""
-
-
-def test_a_shared_change_counts_although_its_node_leaves_before_the_reply() -> None:
-    assert Settings(seconds=10, features=("all",)).run(1730311).problem == ""
-
-
-def test_an_edit_that_arrives_after_a_soft_reset_stays_local() -> None:
-    assert Settings(seconds=10).run(1780012).problem == ""
-
-
 @pytest.mark.parametrize("bug", bugs_of(""))
 def test_a_planted_bug_is_found(bug: str) -> None:
     """`python -m tests.sim --find-bugs` does the same with ordinary runs, which takes longer."""

@@ -20,6 +20,7 @@ from shoal.cluster.bus.messages import (
     Update,
 )
 from shoal.cluster.machine import ClusterMachine
+from shoal.cluster.membership import pings
 from shoal.cluster.nodes_conf import config_file
 from shoal.cluster.state import drain_records
 from shoal.cluster.state.saved import saved_config
@@ -91,6 +92,22 @@ def test_a_delayed_packet_does_not_undo_a_move() -> None:
     stage.receive(A, stage.ping(A))
     assert stage.view.slot_owner[0] is stage.view.nodes[C]
     stage.receive(C, stage.ping(C, config_epoch=5))
+    stage.receive(A, stage.ping(A))
+    assert stage.view.slot_owner[0] is stage.view.nodes[A]
+
+
+def test_two_pings_under_way_do_not_keep_a_dropped_claim_in_doubt() -> None:
+    """A new ping for each reply would leave two under way for ever."""
+    stage = Stage(D)
+    owner = stage.view.nodes[C]
+    moved = slots_to_bitmap([0, *range(10923, 16384)])
+    stage.receive(C, stage.ping(C, config_epoch=5, slots=moved), inbound=True)
+    for _ in range(2):
+        pings.send_ping(stage.machine._context, owner)
+    assert owner.link.pings - owner.link.pongs == 2
+    for _ in range(3):
+        stage.now_ms += 1
+        stage.receive(C, stage.ping(C, MessageType.PONG, config_epoch=5))
     stage.receive(A, stage.ping(A))
     assert stage.view.slot_owner[0] is stage.view.nodes[A]
 

@@ -21,6 +21,8 @@ class Story:
             cluster_allow_replica_migration=replicas_migrate,
         )
         self.source, self.next_source, self.target, self.next_target, self.third = cluster.nodes[:5]
+        self._unreached = []
+        """For each watched node, the actions whose stage has not come."""
         cluster.ask_all(self.source, [("SET", KEY, "old"), ("WAIT", 1, 0)])
 
     def interrupt(self, *faults, at="claimed", rival=None):
@@ -42,6 +44,7 @@ class Story:
                     self.cluster.scheduler.after(0, action)
 
         node.after_turn = after_turn
+        self._unreached.append(actions)
 
     def move(self, source, target, slots=(0, 1)):
         self.cluster.ask(source, "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", *slots, "NODE", target.id)
@@ -55,6 +58,7 @@ class Story:
         self.cluster.run(4 * NODE_TIMEOUT_MS)
 
     def settled_value(self):
+        assert not any(self._unreached), "a fault has not struck"
         self.wait()
         self.cluster.run_until(self.cluster.is_settled, "the records are gone", patience_ms=5000)
         return self.cluster.ask(self.cluster.owner_of(0), "GET", KEY)

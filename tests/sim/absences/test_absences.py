@@ -4,8 +4,12 @@ from __future__ import annotations
 
 import pytest
 
+from shoal.cluster.slot_owners import outdated_handoffs
+from shoal.cluster.state.shards import own_shard, peer_shard
+from shoal.node.server.cluster.migration.slot_migrations import SlotMigrations
 from tests.sim.absences.trial import KEY, OF_SOURCE, Absence
-from tests.sim.migration.trial import Trial
+from tests.sim.migration.trial import Trial, record_steps
+from tests.sim.probes import probe
 
 
 @pytest.mark.parametrize("durable", [0, 1])
@@ -26,26 +30,49 @@ def test_one_election_is_enough_for_a_new_shard_with_two_replicas(durable):
 def test_a_target_does_not_take_slots_that_have_moved_again(own_slots, stage, next_owner, fault, durable):
     absence = Absence(1, stage, fault, own_slots, next_owner=next_owner, durable=durable)
     absence.run()
+    assert absence.left_at == stage
     assert absence.cluster.owner_of(0) is absence.cluster.shards[0 if next_owner == "peer" else 2][0]
 
 
 @pytest.mark.parametrize("stage", [*OF_SOURCE, "accepted", "claimed"])
 def test_the_new_owner_need_not_be_up(stage):
-    Absence(7, stage, replicas=1, is_owner_down=True, bumps=True).run()
+    own_slots = 5 if stage in ("given", "trimming") else 0  # a drained source skips these stages
+    absence = Absence(7, stage, own_slots=own_slots, replicas=1, is_owner_down=True, bumps=True)
+    absence.run()
+    assert absence.left_at == stage
+
+
+def test_the_new_owner_need_not_be_up_when_a_drained_source_returns():
+    absence = Absence(7, "given", replicas=1, is_owner_down=True, bumps=True)
+    absence.run()
+    assert absence.left_at == "ended"
 
 
 @pytest.mark.smoke
 def test_the_new_owner_need_not_be_known():
-    Absence(161, "claimed", "cut", replicas=1, next_owner="new", bumps=True).run()
-
-
-def test_two_pings_under_way_do_not_keep_a_dropped_claim_in_doubt():
-    Absence(460, "accepted", "cut", is_owner_down=True, bumps=True).run()
+    absence = Absence(161, "claimed", "cut", replicas=1, next_owner="new", bumps=True)
+    absence.run()
+    assert absence.left_at == "claimed" and not absence.knew_next_owner
 
 
 def test_the_import_ends_on_a_durable_node_whose_replicas_have_left():
-    Absence(34, "claimed", "cut", next_owner="peer", durable=1).run()
+    def ends_while_suspended(seed):
+        with probe(SlotMigrations, "_has_lost_slots", SlotMigrations._has_lost_slots) as hits:
+            Absence(seed, "claimed", "cut", next_owner="peer", durable=1).run()
+        return hits
+
+    assert any(map(ends_while_suspended, range(34, 74)))
 
 
 def test_a_target_yields_to_a_drained_source_that_has_become_its_successor():
-    Trial(3, "broken-nodes-conf", 139, is_durable=True).run()
+    def is_source_in_own_shard(view, handoff):
+        source = peer_shard(view, handoff).acting_primary
+        return not handoff.is_export and source is not None and source in own_shard(view)
+
+    def meets_drained_source(step):
+        with probe(outdated_handoffs, "source_of", is_source_in_own_shard) as hits:
+            Trial(3, "broken-nodes-conf", step, is_durable=True).run()
+        return hits
+
+    steps = range(len(record_steps(3, is_durable=True)))
+    assert any(map(meets_drained_source, sorted(steps, key=lambda step: abs(step - 139))))

@@ -4,8 +4,11 @@ from __future__ import annotations
 
 import pytest
 
+from shoal.cluster.bus.messages import MessageFlag
+from shoal.cluster.slot_owners import outdated_handoffs
 from tests.sim.absences.story import Story
 from tests.sim.absences.trial import KEY
+from tests.sim.probes import probe
 
 
 @pytest.mark.parametrize("stage", ["accepted", "claimed"])
@@ -21,15 +24,21 @@ def test_a_handoff_to_the_successor_does_not_revive_an_old_record(stage):
     assert story.settled_value() == "new"
 
 
+def is_source_in_doubt(context, handoff):
+    return outdated_handoffs._source_says(context, handoff, MessageFlag.EXPORT_IN_DOUBT)
+
+
 @pytest.mark.parametrize("seed", [8, 13])
 def test_the_word_of_a_replaced_source_does_not_count(seed):
     story = Story(seed, (3, 0), replicas_migrate=True)
     story.interrupt(story.source.kill, story.target.kill, at="accepted")
     story.move_and_write(story.next_target, story.next_source)
     story.cluster.network.cut([story.source.host, story.target.host], [story.next_source.host])
-    story.source.start()
-    story.target.start()
-    story.wait()
+    with probe(outdated_handoffs, "unheard", is_source_in_doubt) as hits:
+        story.source.start()
+        story.target.start()
+        story.wait()
+    assert hits
     story.cluster.network.heal()
     assert story.settled_value() == "new"
 
@@ -58,10 +67,19 @@ def test_a_replaced_source_does_not_take_the_slots_from_its_successor():
     assert story.settled_value() == "new"
 
 
-@pytest.mark.parametrize("seed", [0, 6])
 @pytest.mark.parametrize("own_slots", [(3, 3), (0, 0)], ids=["some", "all"])
 @pytest.mark.parametrize("lost", ["source", "target", "source target"])
-def test_a_handoff_ends_without_primaries_that_took_the_same_epoch(seed, lost, own_slots):
-    story = Story(seed, own_slots)
-    story.interrupt(*(getattr(story, name).kill for name in lost.split()), rival=story.source)
-    assert story.settled_value() == "old"
+def test_a_handoff_ends_without_primaries_that_took_the_same_epoch(lost, own_slots):
+    def has_collision(seed):
+        story = Story(seed, own_slots)
+        epochs = set()
+
+        def record_epochs():
+            epochs.update(node.view.myself.config_epoch for node in (story.source, story.target))
+
+        kills = [getattr(story, name).kill for name in lost.split()]
+        story.interrupt(record_epochs, *kills, rival=story.source)
+        assert story.settled_value() == "old"
+        return len(epochs) == 1
+
+    assert any(map(has_collision, range(60)))

@@ -60,6 +60,10 @@ class Absence:
         )
         source, target = cluster.shards[:2]
         self.absent, self._peers = (source[0], target) if is_source else (target[0], source)
+        self.left_at = ""
+        """The stage in which the fault struck, or "ended" if a drained source has skipped that."""
+        self.knew_next_owner = False
+        """Whether the absent node knew the slots' next owner when it returned."""
 
     def run(self):
         self.interrupt()
@@ -74,6 +78,7 @@ class Absence:
         for node in down:
             node.kill()
         cluster.run(cluster.rng.choice([0, 2 * NODE_TIMEOUT_MS]))
+        self.knew_next_owner = shard[0].id in self.absent.view.nodes
         self._bring_back()
         for node in down:
             node.start()
@@ -89,6 +94,7 @@ class Absence:
         self.cluster.run(self.durable * NODE_TIMEOUT_MS)  # until both replicas are members
         self.absent.after_turn = self._leave_in_time
         self._move_to(target[0])
+        assert self.left_at, "the migration has ended without the fault"
 
     @property
     def _others(self):
@@ -100,6 +106,7 @@ class Absence:
             stages = ["claimed"]
         has_skipped_stage = any(job.ended_ms > 0 for job in node.server.slot_migrations.jobs.values())
         if stages == [self.stage] or has_skipped_stage:
+            self.left_at = self.stage if stages == [self.stage] else "ended"
             node.after_turn = lambda node: None
             faults = {"kill": node.kill, "pause": node.pause, "cut": self._isolate}
             self.cluster.scheduler.after(0, faults[self.fault])

@@ -7,8 +7,13 @@ from random import Random
 
 import pytest
 
+from shoal.cluster.slot_owners import own_role
+from shoal.cluster.state.shards import successor_of
+from shoal.node.runtime.disk.aof_appender import LATE_AFTER_SECONDS, AofAppender
+from shoal.node.server.cluster.migration.slot_migrations import SlotMigrations
 from tests.sim.bugs import bugs_of
 from tests.sim.migration.trial import FAULTS, LAYOUTS, SOURCE, TARGET, Trial, find_steps, record_steps
+from tests.sim.probes import probe
 from tests.sim.runs import is_found
 
 steps_from = cache(find_steps)
@@ -28,19 +33,47 @@ def test_a_fault_in_durable_mode_loses_no_write(fault):
     Trial(seed, fault, step, is_durable=True).run()
 
 
-@pytest.mark.parametrize(
-    ("seed", "fault", "step"), [(38, "restart", 32), (56, "crash", 77), (74, "crash", 41)]
-)
-def test_two_primaries_of_a_new_durable_shard_do_not_follow_each_other(seed, fault, step):
-    Trial(seed, fault, step, is_durable=True).run()
+@pytest.mark.parametrize(("seed", "fault"), [(38, "restart"), (56, "crash"), (74, "crash")])
+def test_two_primaries_of_a_new_durable_shard_do_not_follow_each_other(seed, fault):
+    def is_outranked_in_first_import(context):
+        me = context.myself
+        is_importing = me.is_primary and not me.slot_count and context.view.handoffs
+        return is_importing and successor_of(context.view, me) is not None
+
+    def has_two_primaries(step):
+        with probe(own_role, "follow_successor", is_outranked_in_first_import) as hits:
+            Trial(seed, fault, step, is_durable=True).run()
+        return hits
+
+    steps = record_steps(seed, is_durable=True)
+    of_target = [at for at, (node, _) in enumerate(steps) if node.host == TARGET]
+    assert any(map(has_two_primaries, of_target[5:]))  # from its first keys on
 
 
 def test_the_fsyncs_of_an_idle_target_do_not_hold_back_its_writes():
-    Trial(4, "power-cut", 26).run()
+    def is_first_after_idling(appender, increment):
+        is_idle = appender._clock() - appender._synced_at >= LATE_AFTER_SECONDS
+        return is_idle and any(not job.is_export for job in appender.server.slot_migrations.running)
+
+    with probe(AofAppender, "sync_in_background", is_first_after_idling) as hits:
+        Trial(4, "power-cut", 26).run()
+    assert hits
 
 
 def test_an_import_that_is_cancelled_before_the_source_hears_of_it_can_be_repeated():
-    Trial(11, "cancel", 8).run()
+    def is_cancelled_early(seed):
+        steps = record_steps(seed)
+        trial = Trial(seed, "cancel", next(at for at, (node, _) in enumerate(steps) if node.host == TARGET))
+
+        def is_unknown_to_source(migrations, *arguments, **options):
+            is_target = migrations is trial.target[0].server.slot_migrations
+            return is_target and not trial.source[0].server.slot_migrations.jobs
+
+        with probe(SlotMigrations, "cancel", is_unknown_to_source) as hits:
+            trial.run()
+        return hits
+
+    assert any(map(is_cancelled_early, range(11, 51)))
 
 
 def test_a_seed_determines_the_run():

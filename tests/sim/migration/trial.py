@@ -95,6 +95,7 @@ class Trial:
             node.fsync_aof()
             node.before_step, node.after_turn = self._before_step, self._after_turn
         self._migrate()
+        assert self._at_step < len(self.steps), "the migration has ended without the fault"
         if not self._fault and cluster.scheduler.now - started_ms > BUSY_MS:
             raise Violation("the migration waited for a timer")
         if not self._has_moved():
