@@ -15,7 +15,7 @@ from tests.huge_pages import HUGE_PAGES
 from tests.sim.bugs import MAX_SEEDS, bugs_of
 from tests.sim.options import DEFAULT_SECONDS, LASTING_FAULTS, STORIES
 from tests.sim.presets import COVERAGE_REPORTS, PRESETS, VARIANTS
-from tests.sim.runs import Result, Settings, find_bug, prepare_worker
+from tests.sim.runs import Result, Settings, find_bug, prepare_worker, run_mixed
 
 FEATURES = {
     "--durable": "durable mode",
@@ -46,6 +46,7 @@ def parse_arguments() -> argparse.Namespace:
     parser.add_argument("--story", choices=STORIES, default="", help="tell it in all seeds that it suits")
     parser.add_argument("--lasting", choices=LASTING_FAULTS, default="", help="the fault that stays for good")
     parser.add_argument("--preset", choices=PRESETS, default="", help="stage the faults of one subject")
+    parser.add_argument("--mix", action="store_true", help="spread the seeds over all presets, as CI does")
     parser.add_argument("--only", default="", help="use one kind of that preset's faults or episodes")
     parser.add_argument("--jobs", type=int, default=os.cpu_count(), help="how many processes to use")
     parser.add_argument("--seed", type=int, help="run this one only and print its trace")
@@ -60,6 +61,12 @@ def parse_arguments() -> argparse.Namespace:
         parser.error(f"with this preset, --only takes: {' '.join(variants) or 'nothing'}")
     if arguments.focus and not (arguments.plant or arguments.find_bugs):
         parser.error("--focus needs --plant or --find-bugs")
+    if arguments.mix and any(
+        value != parser.get_default(name)
+        for name, value in vars(arguments).items()
+        if name not in ("mix", "seeds", "start", "jobs")
+    ):
+        parser.error("--mix takes only --seeds, --start and --jobs")
     if min(arguments.seeds, arguments.seconds, arguments.jobs) < 1:
         parser.error("--seeds, --seconds and --jobs must be positive")
     return arguments
@@ -123,6 +130,8 @@ def main() -> int:
         if arguments.find_bugs:
             return find_bugs(pool, settings)
         seeds = range(arguments.start, arguments.start + arguments.seeds)
+        if arguments.mix:
+            return summarize(pool.map(run_mixed, seeds))
         return summarize(pool.map(settings.run, seeds), "" if arguments.only else arguments.preset)
     finally:
         pool.shutdown(cancel_futures=True)

@@ -15,17 +15,21 @@ from tests.sim.planned.operations import OPERATIONS
 from tests.sim.planned.pending import PENDING
 from tests.sim.planned.stalls import StalledTrial
 
+SEEDS_PER_MIGRATION = 1000
+"""More than any migration has steps."""
+
 
 @cache
 def _count_steps(seed: int, is_durable: bool) -> int:
-    return len(migration.record_steps(seed, is_durable=is_durable))
+    count = len(migration.record_steps(seed, is_durable=is_durable))
+    assert count <= SEEDS_PER_MIGRATION, "no seed would strike at the last steps"
+    return count
 
 
 def _migration(seed: int, fault: str, is_durable: bool) -> migration.Trial:
-    """Successive seeds strike at each step of one migration, and then go on to the next."""
-    number, step = 0, seed
-    while step >= (steps := _count_steps(number, is_durable)):
-        number, step = number + 1, step - steps
+    """Successive seeds strike at each step of one migration in turn, and later at those of the next."""
+    number, step = divmod(seed, SEEDS_PER_MIGRATION)
+    step %= _count_steps(number, is_durable)
     fault = fault or Random(seed).choice(list(migration.FAULTS))
     return migration.Trial(number, fault, step, is_durable=is_durable)
 
@@ -39,6 +43,18 @@ PRESETS = {
     "stalls": lambda seed, only, is_durable: StalledTrial(seed, only.split(), is_durable=is_durable),
 }
 """Each returns a trial, which has a `cluster` and can `run`."""
+MIX = (
+    *[("", False)] * 8,
+    *[("planned", False)] * 4,
+    ("planned", True),
+    ("stalls", False),
+    *[("episodes", False)] * 2,
+    ("migration", False),
+    ("migration", True),
+    ("bootstrap", False),
+    ("absence", False),
+)
+"""What successive seeds of `--mix` run: the preset, if any, and whether durable mode is forced."""
 VARIANTS = {
     "migration": migration.FAULTS,
     "episodes": plain.EPISODES,

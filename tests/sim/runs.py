@@ -11,6 +11,7 @@ from collections import Counter
 from collections.abc import Iterator
 from contextlib import contextmanager, nullcontext
 from dataclasses import dataclass, replace
+from random import Random
 from typing import Any
 
 from shoal.node import builtin_commands
@@ -29,7 +30,7 @@ from tests.sim.options import (
     with_story,
     without_other_faults,
 )
-from tests.sim.presets import PRESETS
+from tests.sim.presets import MIX, PRESETS
 from tests.sim.world import World
 
 CPU_LIMIT_SECONDS = 30
@@ -151,6 +152,23 @@ class Settings:
             problem and f"{self.command(seed)}  # {problem}",
             [*world.log, str(trial or options)] if keeps_trace else [],
         )
+
+
+def mixed_run(number: int) -> tuple[Settings, int]:
+    """Return the settings and the seed of one run of `--mix`.
+
+    The seed is scattered, because neighboring seeds of a preset may differ only in the moment of a fault.
+    """
+    preset, is_durable = MIX[number % len(MIX)]
+    settings = Settings(features=("durable",) if is_durable else (), preset=preset)
+    return settings, Random(number).randrange(1 << 31)
+
+
+def run_mixed(number: int) -> Result:
+    settings, seed = mixed_run(number)
+    result = settings.run(seed)
+    result.counts[f"seeds of {settings.preset or 'no preset'}"] += 1
+    return result
 
 
 def find_bug(settings: Settings) -> str:

@@ -12,7 +12,8 @@ import pytest
 
 from tests.sim.__main__ import summarize
 from tests.sim.bugs import bugs_of
-from tests.sim.runs import Result, Settings, find_bug, is_found
+from tests.sim.presets import MIX, PRESETS
+from tests.sim.runs import Result, Settings, find_bug, is_found, mixed_run
 
 REPOSITORY = Path(__file__).parents[2]
 
@@ -41,6 +42,14 @@ def test_the_totals_survive_an_interrupt(capsys) -> None:
 
     assert summarize(results()) == 130
     assert "acknowledged writes 0 1,234 1,234" in " ".join(capsys.readouterr().out.split())
+
+
+def test_the_mix_has_every_preset_and_favors_planned_operations() -> None:
+    runs = [mixed_run(number) for number in range(7, 7 + len(MIX))]
+    presets = Counter(settings.preset for settings, _ in runs)
+    assert presets.keys() == {"", *PRESETS}
+    assert presets["planned"] >= len(runs) / 4
+    assert len({seed for _, seed in runs}) == len(runs)
 
 
 @pytest.mark.parametrize("bug", bugs_of(""))
