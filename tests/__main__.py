@@ -19,7 +19,7 @@ Python. With CI=true, that is an error instead.
 No test is retried: a test that fails occasionally has found a bug, in the product or in itself. The seed on a
 run's first line determines hypothesis's examples and, as PYTHONHASHSEED, the order of sets and large tables.
 It is fixed, but `rest` and `long` draw a new one. To repeat a run, set `SHOAL_TEST_SEED`. The seeds of the
-stage `new-seeds` follow from the commit.
+stages `new-seeds` and `more-new-seeds` follow from the commit.
 """
 
 from __future__ import annotations
@@ -49,9 +49,10 @@ from tests.huge_pages import HUGE_PAGES
 ROOT = Path(__file__).resolve().parent.parent
 LINT_IMPORTS = "from importlinter.cli import lint_imports_command; lint_imports_command()"
 BUILD = ("setup.py", "--quiet", "build_ext", "--inplace")
-SEEDS, MORE_SEEDS, NEW_SEEDS = 6, 144, 50
-"""For the simulator. The first two are counted from 0, and the new ones differ with each commit."""
-PLAIN_SEEDS = 60
+SEEDS, MORE_SEEDS, PLAIN_SEEDS = 6, 144, 60
+"""The numbers of simulations with fixed seeds."""
+NEW_SEEDS = 120
+"""The simulations in each of the two stages whose seeds differ with each commit."""
 BY_FILE = ("--dist", "loadfile", "--no-loadscope-reorder", "--max-worker-restart=0")
 """By default xdist ends with the files that have the fewest tests, which may be slow.
 It would also retry a test that has ended its worker."""
@@ -159,7 +160,7 @@ def runs_pure() -> bool:
 def quick_stages(pytest: Sequence[str]) -> Stages:
     """What `python -m tests` runs."""
     return {
-        "simulator": _simulator(0, SEEDS, Lane.BACKGROUND),
+        "simulator": _simulator(0, SEEDS, lane=Lane.BACKGROUND),
         "pytest": Stage((*pytest, "-n", "3", *BY_FILE, "--durations=10", "-m", selection.QUICK)),
     }
 
@@ -172,16 +173,16 @@ def remaining_stages(pytest: Sequence[str]) -> Stages:
     """
     rest = (*pytest, *BY_FILE, "--durations=10", "-m", selection.REST)
     in_other_stages = [f"--ignore={path}" for path in (ARCHITECTURE, SCENARIOS, *WAITING)]
+    first_new = first_new_seed(ROOT)
     stages = {
         "architecture": Stage((*pytest, *BY_FILE, "--durations=10", "-n", "2", ARCHITECTURE)),
         "processes": Stage((*rest, "-n", str(WAITING_WORKERS), *WAITING)),
         "slow": Stage((*rest, "-n", "2", *in_other_stages), lane=Lane.BACKGROUND),
         "scenarios": Stage((*rest, "-n", "2", SCENARIOS), HUGE_PAGES, Lane.BACKGROUND),
-        "new-seeds": _simulator(first_new_seed(ROOT), NEW_SEEDS),
+        "new-seeds": _simulator(first_new, NEW_SEEDS, "--mix"),
+        "more-new-seeds": _simulator(first_new + NEW_SEEDS, NEW_SEEDS, "--mix"),
         "more-seeds": _simulator(SEEDS, MORE_SEEDS),
-        "plain-seeds": Stage(
-            ("-m", "tests.sim", "--preset=episodes", "--seeds", str(PLAIN_SEEDS)), lane=Lane.IDLE
-        ),
+        "plain-seeds": _simulator(0, PLAIN_SEEDS, "--preset=episodes"),
         "plain-mode": Stage((*pytest, *PLAIN_MODE_TESTS), {"SHOAL_PLAIN_MODE": "1"}),
     }
     if sys.platform == "linux":
@@ -202,8 +203,8 @@ def _pure_stages(pytest: Sequence[str]) -> Stages:
     }
 
 
-def _simulator(first: int, count: int, lane: Lane = Lane.IDLE) -> Stage:
-    return Stage(("-m", "tests.sim", "--start", str(first), "--seeds", str(count)), lane=lane)
+def _simulator(first: int, count: int, *options: str, lane: Lane = Lane.IDLE) -> Stage:
+    return Stage(("-m", "tests.sim", "--start", str(first), "--seeds", str(count), *options), lane=lane)
 
 
 def first_new_seed(root: Path) -> int:
@@ -213,7 +214,7 @@ def first_new_seed(root: Path) -> int:
         for package in ("cluster", "node")
         for path in sorted(root.glob(f"{package}/**/*.py"))
     )
-    return SEEDS + MORE_SEEDS + NEW_SEEDS * int.from_bytes(hashlib.sha256(source).digest()[:3])
+    return 2 * NEW_SEEDS * int.from_bytes(hashlib.sha256(source).digest()[:3])
 
 
 def _commit(root: Path) -> bytes:

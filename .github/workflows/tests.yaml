@@ -1,5 +1,4 @@
-# Runs the long run and the linters on every supported Python, the sanitizers on one,
-# and the quick run on macOS. Tests that need real Redis or Valkey servers are left to .ci/run.
+# Runs all stages of .ci/run as parallel jobs, the long run on every supported Python, and the quick run on macOS.
 name: Tests
 
 on:
@@ -11,11 +10,44 @@ permissions:
   contents: read
 
 jobs:
-  tests:
+  stages:
     strategy:
       fail-fast: false
       matrix:
-        python: ["3.11", "3.12", "3.13", "3.14"]
+        stages:
+          - lint architecture tests readme
+          - processes
+          - scenarios
+          - slow seeds
+          - more-seeds
+          - pure plain-mode without-linux
+          - lowest newest
+          - python-3.14
+          - kubernetes compose
+          - sanitizers
+          - libraries suite
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    container:
+      image: node:20-bookworm # Debian 12 with a compiler, git and npm
+      options: --privileged --init --volume /var/lib/containers # for network namespaces and Podman
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+          fetch-depth: 0 # tests upgrade from earlier releases
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          micromamba-binary-path: /usr/local/bin/micromamba
+      - run: git config --system safe.directory '*'
+      - run: .ci/run install ${{ matrix.stages }}
+
+  # Without real servers, whose tests are skipped here.
+  pythons:
+    strategy:
+      fail-fast: false
+      matrix:
+        python: ["3.11", "3.12", "3.13", "3.14", "3.15"]
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     steps:
@@ -52,16 +84,3 @@ jobs:
           python-version: "3.13"
       - run: pip install -e '.[quick]' -c constraints.txt
       - run: env -u CI python -m tests
-
-  sanitizers:
-    runs-on: ubuntu-24.04
-    timeout-minutes: 60
-    steps:
-      - uses: actions/checkout@v5
-        with:
-          persist-credentials: false
-      - uses: actions/setup-python@v6
-        with:
-          python-version: "3.11"
-      - run: pip install -e '.[all]' -c constraints.txt
-      - run: env -u CI python -m tests.sanitize short

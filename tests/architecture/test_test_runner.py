@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import runpy
 import shutil
 import subprocess
@@ -10,9 +11,10 @@ from functools import cache
 from pathlib import Path
 
 import pytest
+import yaml
 
 from tests import __main__ as runner
-from tests.optional import needs_program
+from tests.optional import needs_program, only_with
 from tests.selection import PYTEST
 
 
@@ -92,13 +94,43 @@ def test_only_the_long_runs_draw_a_new_seed(monkeypatch):
     assert runner.chosen_seed([]) == runner.chosen_seed(["rest"]) == "7"
 
 
-def test_the_long_run_has_200_different_seeds():
-    seeds = []
+def test_most_simulations_of_the_long_run_have_new_seeds():
+    fixed, new = [], []
     for stage in runner.chosen_stages(["long"], "1").values():
         match stage.arguments:
-            case ("-m", "tests.sim", _, first, "--seeds", count) if not stage.variables:
-                seeds += range(int(first), int(first) + int(count))
-    assert len(seeds) == len(set(seeds)) == 200 and sum(seed >= 150 for seed in seeds) == 50
+            case ("-m", "tests.sim", _, first, "--seeds", count, *options) if not stage.variables:
+                runs = new if "--mix" in options else fixed
+                runs += [(seed, *options) for seed in range(int(first), int(first) + int(count))]
+    assert len(set(fixed)) == len(fixed) == 210
+    assert len(set(new)) == len(new) > len(fixed)
+    assert min(new)[0] == runner.first_new_seed(runner.ROOT)
+
+
+def stages_of_ci(tier):
+    listed = subprocess.run(
+        [runner.ROOT / ".ci/run", "--list", *tier], capture_output=True, text=True, check=True
+    )
+    return listed.stdout.split()
+
+
+@only_with("Linux", sys.platform == "linux")
+def test_ci_runs_each_stage_of_the_long_run(monkeypatch):
+    monkeypatch.setattr(runner, "runs_pure", lambda: False)
+    script = (runner.ROOT / ".ci/run").read_text()
+    commands = re.findall(
+        r"^ *run\w* \S+ python -m tests( only [-a-z ]+| lint)?(?: &|$)", script, re.MULTILINE
+    )
+    in_ci = {name for arguments in commands for name in runner.chosen_stages(arguments.split(), "1")}
+    assert in_ci == runner.chosen_stages(["long"], "1").keys()
+
+
+@pytest.mark.processes
+def test_the_workflow_has_a_job_for_each_stage_of_ci():
+    workflow = yaml.safe_load((runner.ROOT / ".github/workflows/tests.yaml").read_text())
+    jobs = workflow["jobs"]["stages"]["strategy"]["matrix"]["stages"]
+    gate, everything = stages_of_ci([]), stages_of_ci(["all"])
+    assert set(gate) < set(everything)
+    assert sorted(" ".join(["install", *jobs]).split()) == sorted(everything)
 
 
 @needs_program("git")
