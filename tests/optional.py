@@ -43,3 +43,7 @@ def require(what: str, is_present: object) -> None:
     """`only_with`, for what is known only inside the test."""
     if not (is_present or IN_CI):
         pytest.skip(f"needs {what}")
+
+
+needs_graphs = pytest.mark.skipif(not find_spec("usearch"), reason="usearch has no wheel for this Python")
+"""Also skips in CI, where the newest Pythons run with the default dependencies."""

@@ -6,6 +6,7 @@ import numpy as np
 import pytest
 
 from tests.modules.search.support import Searcher, blob
+from tests.optional import needs_graphs
 
 
 def create(node, algorithm, element, dimensions, metric, path="v", more=""):
@@ -74,6 +75,7 @@ def test_huge_vectors_find_themselves(metric):
 
 
 @pytest.mark.slow
+@needs_graphs
 def test_the_graph_finds_the_neighbors_after_updates_and_with_filters(monkeypatch):
     node, rng = Searcher(), np.random.default_rng(2)
     create(node, "HNSW", "FLOAT32", 8, "COSINE", more="n NUMERIC")
@@ -105,6 +107,7 @@ def test_the_graph_finds_the_neighbors_after_updates_and_with_filters(monkeypatc
 
 @pytest.mark.slow
 @pytest.mark.parametrize("metric", ["L2", "COSINE"])
+@needs_graphs
 def test_queries_also_find_the_vectors_that_the_graph_still_lacks(metric):
     node, rng = Searcher(), np.random.default_rng(3)
     create(node, "HNSW", "FLOAT32", 4, metric, more="n NUMERIC")

@@ -18,6 +18,7 @@ from shoal.type_kit.nodes import Node, rest_of
 from tests.differential.twin import Ours
 from tests.modules.harness import ask, replies, run_example
 from tests.modules.search.support import Searcher
+from tests.optional import needs_graphs
 
 
 def blob(number, dimensions=12):
@@ -39,6 +40,7 @@ def test_the_example_of_the_manual():
 
 @pytest.mark.slow
 @pytest.mark.parametrize("quantization", ["Q8", "NOQUANT", "BIN"])
+@needs_graphs
 def test_elements_find_themselves_while_a_graph_is_built_and_changed(quantization):
     node, rng, vectors = Node(1), Random(1), {}
 
@@ -67,6 +69,7 @@ def test_elements_find_themselves_while_a_graph_is_built_and_changed(quantizatio
 
 
 @pytest.mark.slow
+@needs_graphs
 def test_the_graph_of_a_set_is_completed_wherever_the_set_goes():
     node, other = Searcher(), Searcher(2)
     for number in range(1001):
@@ -84,6 +87,7 @@ def test_the_graph_of_a_set_is_completed_wherever_the_set_goes():
 
 
 @pytest.mark.slow
+@needs_graphs
 def test_a_filter_on_a_large_set_tests_as_many_elements_as_it_is_allowed():
     node = Node(1)
     for n in range(1500):
