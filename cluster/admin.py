@@ -31,7 +31,7 @@ from shoal.cluster.events import (
     SetSlotStable,
 )
 from shoal.cluster.failover import election, manual_failover
-from shoal.cluster.health import copy_status
+from shoal.cluster.health import cluster_state, copy_status
 from shoal.cluster.health.copy_status import Takeover
 from shoal.cluster.layout import controller, join, rejoin
 from shoal.cluster.layout.context import LayoutContext
@@ -175,6 +175,7 @@ def _reset(context: MachineContext, *, hard: bool) -> None:
         raise AdminError("CLUSTER RESET can't be called with master nodes containing keys")
     if me.is_primary:
         handoffs.refuse_if_migrating(context, ALL_SLOTS)
+    view.has_left_cluster |= cluster_state.is_member(view)
     if hard:
         me.shard_id = context.random_id()
     own_role.leave_shard(context)

@@ -292,6 +292,11 @@ class ClusterMachine:
         return cluster_state.is_outside(self.view, self.settings)
 
     @property
+    def is_removed(self) -> bool:
+        """Whether this node has left its cluster, and is in none since."""
+        return cluster_state.is_removed(self.view, self.settings)
+
+    @property
     def reaches_fencing_quorum(self) -> bool:
         """Whether a majority of the nodes that store the fencing table answers."""
         return not fencing.why_no_majority(self.view)

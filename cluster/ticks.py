@@ -14,7 +14,7 @@ from shoal.cluster import quiescence
 from shoal.cluster.durable import shard_nodes, term_fencing
 from shoal.cluster.events import Tick
 from shoal.cluster.failover import election, manual_failover, replica_migration, resignation
-from shoal.cluster.health import clean_stops, data_age, reports
+from shoal.cluster.health import clean_stops, cluster_state, data_age, reports
 from shoal.cluster.layout import controller, desired_states, join, readiness
 from shoal.cluster.machine_context import MachineContext
 from shoal.cluster.membership import failure_detection, forgetting, links, pings, pong_times
@@ -110,6 +110,7 @@ class Ticker:
             newcomer.advance(context)
         if context.settings.seeds or context.discovery.connections or context.discovery.obstacle:
             join.advance(context)
+        cluster_state.note_return(context)
         desired_states.advance(context)
         fencing.follow_voters(context)
         compaction.advance(context)

@@ -84,6 +84,23 @@ def is_outside(view: ClusterView, settings: ClusterSettings) -> bool:
     return not view.assigned_bits or (not view.is_self_managing and view.assigned_bits != ALL_SLOTS)
 
 
+def is_member(view: ClusterView) -> bool:
+    """Whether this node has slots or knows another node."""
+    return view.myself.owns_slots or any(not node.handshake for node in view.others())
+
+
+def is_removed(view: ClusterView, settings: ClusterSettings) -> bool:
+    """Whether this node has left its cluster, or a reset keeps it out of the one behind its seeds."""
+    return (view.has_left_cluster and not is_member(view)) or (view.was_reset and is_outside(view, settings))
+
+
+def note_return(context: Context) -> None:
+    """Delete the record that this node has left a cluster, once it is in one again. Runs periodically."""
+    if context.view.has_left_cluster and is_member(context.view):
+        context.view.has_left_cluster = False
+        context.persist()
+
+
 def _is_ok(context: Context) -> bool:
     """Whether the view allows serving. This also records the time if we are in a minority.
 

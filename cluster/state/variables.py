@@ -82,6 +82,8 @@ class Variables:
     """The lost nodes whose place we have taken, until all were told to forget them (see newcomer.py)."""
     was_reset: bool = flag("wasReset")
     """Whether we are alone because of CLUSTER RESET, and so join no cluster by ourselves."""
+    has_left_cluster: bool = flag("leftCluster")
+    """Whether CLUSTER RESET has taken us out of a cluster, and we are in none since. A new node has not."""
     recent_offset: int | None = variable("recentOffset", None, parse_number)
     """Set while this replica may take over and its files are current: an offset that they reach."""
     recent_is_snapshot: bool = flag("recentSnapshot")

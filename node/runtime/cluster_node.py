@@ -103,11 +103,12 @@ class ClusterNodeRuntime(NodeRuntime):
         link_reserve.update()
 
     def _update_plain_ports(self, machine: ClusterMachine) -> None:
-        """Close the plain ports while CLUSTER RESET keeps this node out of its cluster, or reopen them.
+        """Close the plain ports while this node is removed from its cluster, or reopen them.
 
-        A DNS name of the cluster may still lead here. A client that is refused tries the name's next address.
+        A load balancer or a DNS name may still lead here. Its check then fails, and a client that is refused
+        tries the name's next address. The proxy itself closes the clients that it has.
         """
-        should_serve = not (machine.view.was_reset and machine.is_outside)
+        should_serve = not machine.is_removed
         if should_serve == self.listeners.serves_plain_clients:
             return
         self.listeners.serves_plain_clients = should_serve
@@ -115,10 +116,6 @@ class ClusterNodeRuntime(NodeRuntime):
             self.listeners.rebind()
         except ListeningFailed as error:
             self.log.warning(str(error))
-        if not should_serve:
-            for session in self.server.sessions.values():
-                if session.is_on_plain_port:
-                    self.server.context.drop(session)
 
     def _join_cluster(self, saved: SavedConfig | None, listening: list[socket.socket]) -> ClusterMachine:
         """Start cluster mode. Other nodes rely on this one from here on, so the dataset must be loaded."""

@@ -24,9 +24,12 @@ def decommission(context: ServerContext, cluster: ClusterMode, shared: SharedSta
 
 
 def _disconnect_subscribers(context: ServerContext) -> None:
-    """Close the subscribers of unsharded channels, which would silently miss the cluster's messages."""
+    """Close the subscribers of unsharded channels, which would silently miss the cluster's messages.
+
+    The proxy closes its own clients, once they have the replies to their writes.
+    """
     for session in context.sessions.values():
-        if session.subscriptions is None or session.closing:
+        if session.subscriptions is None or session.closing or session.is_on_plain_port:
             continue
         names = session.subscriptions.names
         if names[Kind.CHANNEL] or names[Kind.PATTERN]:

@@ -16,7 +16,7 @@ The rules:
    has many unread replies.
 4. If an upstream breaks, its reads are retried. A write may have run or not, so its client is disconnected.
 5. A request is retried with its user's present permissions, unless its client hung up while it waited.
-6. A node that shuts down sends no further write, and unblocks the waiting pops (see `obligations.py`).
+6. A proxy that drains sends no further write, and unblocks the waiting pops (see `Forwarding.is_draining`).
 
 Why it ends: a request gets its last error when `Backoff` times out. The rest of its pipeline does not wait
 again. A blocking command waits until its own timeout, and a paused one for as long as on the client port.
@@ -30,7 +30,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable
 from itertools import takewhile
-from typing import NamedTuple, cast
+from typing import cast
 
 from shoal.cluster.effects import Level
 from shoal.cluster.routing import Refusal as ClusterError
@@ -44,7 +44,7 @@ from shoal.node.server.plain import merges
 from shoal.node.server.plain.backoff import MAX_DELAY_MS, Backoff
 from shoal.node.server.plain.chosen_pipelines import ClientPipeline, Request, UpstreamPipeline
 from shoal.node.server.plain.client_eof import PROMPT_MS, ClientEof
-from shoal.node.server.plain.client_upstreams import ClientUpstreams, session_state_of
+from shoal.node.server.plain.client_upstreams import ClientUpstreams, Watch, session_state_of
 from shoal.node.server.plain.forwarding import Forwarding
 from shoal.node.server.plain.operation import Operation, Timeout, timeout_for
 from shoal.node.server.plain.receipts import Receipts
@@ -59,13 +59,6 @@ _NO_OWNER = Refusal(ClusterError.UNBOUND.value.encode())
 _REDIRECTS = (b"MOVED ", b"ASK ")
 _UNSETTLED = b"TRYAGAIN The nodes do not agree which of them serves this slot"
 """A proxy client must never see a redirect."""
-
-
-class Watch(NamedTuple):
-    """The slot of a client's watched keys, and the upstream on which it watches them."""
-
-    slot: int
-    upstream: Upstream
 
 
 class PlainClient(ClientPipeline):
@@ -270,15 +263,15 @@ class PlainClient(ClientPipeline):
         return True
 
     def _interrupt_blocking(self) -> None:
-        """Unblock the client's blocking command after EOF, a change of user or SHUTDOWN, until it returns.
+        """Unblock the client's blocking command after EOF, a change of user or a drain, until it returns.
 
         Closing its upstream instead could lose a popped element.
         """
         operation = self._first_operation
         if operation is None or operation.timeout is None:
             return
-        delays_shutdown = self.forwarding.is_stopping and self.is_owed_write_reply
-        if not (self._eof.is_at_eof or self.changed_session_state() or delays_shutdown):
+        delays_drain = self.forwarding.is_draining and self.is_owed_write_reply
+        if not (self._eof.is_at_eof or self.changed_session_state() or delays_drain):
             return
         upstream = cast(Upstream, self.requests[0].upstream)
         if self.in_flight and upstream.remote_id:  # the command has left the proxy
@@ -349,6 +342,12 @@ class PlainClient(ClientPipeline):
         return any(request.may_write and request not in self._refusals for request in self.requests)
 
     @property
+    def is_owed_reply(self) -> bool:
+        """Whether it is owed the reply to a write, or to a read that is in flight and does not block."""
+        operation = self._first_operation
+        return self.is_owed_write_reply or bool(self.in_flight and not (operation and operation.may_block))
+
+    @property
     def _first_operation(self) -> Operation | None:
         return _operation_of(self.requests[0]) if self.requests else None
 
@@ -405,7 +404,7 @@ class PlainClient(ClientPipeline):
         if (reply := self._reply_if_expired(first, refusal)) is not None:
             self._fail(waiting, reply)
             return
-        if self._is_held_by_shutdown(waiting):
+        if self._is_held_by_drain(waiting):
             self.forwarding.call_at(self.session.steady_ms + MAX_DELAY_MS, self.retry)
             return
         buffered_bytes = sum(len(request.reply or b"") for request in self.requests)
@@ -427,9 +426,9 @@ class PlainClient(ClientPipeline):
             return
         self._resend(waiting)
 
-    def _is_held_by_shutdown(self, waiting: list[Request]) -> bool:
+    def _is_held_by_drain(self, waiting: list[Request]) -> bool:
         """Whether refused writes must stay here. They may go if they hold back the reply to another write."""
-        if not self.forwarding.is_stopping or self.is_owed_write_reply:
+        if not self.forwarding.is_draining or self.is_owed_write_reply:
             return False
         return any(request.may_write for request in waiting)
 

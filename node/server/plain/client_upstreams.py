@@ -7,6 +7,7 @@ SELECT, HELLO, AUTH or a change of its user's rules, a client needs other upstre
 from __future__ import annotations
 
 from collections.abc import Callable
+from typing import NamedTuple
 
 from shoal.node.server.acl.description import describe_permissions
 from shoal.node.server.plain.forwarding import Forwarding
@@ -16,6 +17,13 @@ from shoal.node.server.state.session import Session
 
 _NO_SESSION_STATE = SessionState(database=-1, resp=0, no_touch=False, user=())
 """Differs from that of any client, so that the first command chooses the upstreams."""
+
+
+class Watch(NamedTuple):
+    """The slot of a client's watched keys, and the upstream on which it watches them."""
+
+    slot: int
+    upstream: Upstream
 
 
 def session_state_of(session: Session) -> SessionState:

@@ -32,7 +32,7 @@ from shoal.node.server.plain.all_slots import operation_for_all_slots
 from shoal.node.server.plain.chosen_pipelines import Request
 from shoal.node.server.plain.client import PlainClient
 from shoal.node.server.plain.declared_merges import merge_of
-from shoal.node.server.plain.forwarding import Forwarding
+from shoal.node.server.plain.forwarding import REMOVED, Forwarding
 from shoal.node.server.plain.info import ClusterInfo
 from shoal.node.server.plain.merges import Merge
 from shoal.node.server.plain.monitor import Monitor
@@ -106,9 +106,12 @@ class PlainPort:
         session_state = client.changed_session_state()
         exclusive_slot = -1 if entry is None or runs_alone else _exclusive_slot(client, entry, argv)
         must_wait = runs_alone or session_state is not None or client.is_full()
-        must_wait |= self.forwarding.is_stopping  # a gate can hold only a client without requests
+        must_wait |= self.forwarding.is_draining  # only a client without requests can be held or closed
         if client.requests and (must_wait or exclusive_slot != client.exclusive_slot):
             client.pause(argv)
+            return
+        if self.forwarding.is_removed:
+            client.disconnect(REMOVED)
             return
         if session_state is not None:
             client.switch_upstreams(session_state)

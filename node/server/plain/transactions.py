@@ -20,7 +20,8 @@ from shoal.node.resp.writer import encode, encode_command, encode_commands
 from shoal.node.server.config.config import Config
 from shoal.node.server.plain import command_traits, merges
 from shoal.node.server.plain.chosen_pipelines import Request, split_values
-from shoal.node.server.plain.client import PlainClient, Watch
+from shoal.node.server.plain.client import PlainClient
+from shoal.node.server.plain.client_upstreams import Watch
 from shoal.node.server.plain.operation import Operation
 from shoal.node.server.plain.splitting import CROSS_SLOT, Parts, parts_of
 from shoal.node.server.plain.upstream import Upstream, renamed

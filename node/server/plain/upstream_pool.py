@@ -12,6 +12,7 @@ from functools import partial
 
 from shoal.cluster.state.node import Node
 from shoal.node.server.acl.users import User
+from shoal.node.server.obligations import PROXY_WAIT_MS
 from shoal.node.server.plain.upstream import Incarnation, SessionState, Upstream, UpstreamSession
 from shoal.node.server.state.context import ServerContext
 from shoal.node.server.state.effects import OpenUpstream
@@ -50,6 +51,8 @@ class UpstreamPool:
         self._shared: dict[SessionState, UpstreamSet] = {}
         self._incarnations: dict[Node, Incarnation] = {}
         self._next_sweep_ms = 0
+        self._to_former_members: dict[Upstream, int] = {}
+        """The upstreams to nodes that have left the view, and until when each may answer its requests."""
 
     def shared(self, session_state: SessionState) -> UpstreamSet:
         """Return the upstreams that all clients with this session state share."""
@@ -73,7 +76,7 @@ class UpstreamPool:
     def unblock(self, upstream: Upstream) -> None:
         """Ask a primary to end the blocking command on `upstream` with an error. The request may get lost.
 
-        This runs at the client's EOF, a change of its user, or SHUTDOWN. It needs an upstream with all
+        This runs at the client's EOF, a change of its user, or a drain. It needs an upstream with all
         permissions, and takes all such that are open, so that it gets ahead of the next push on any of them.
         """
         all_rules = _UNRESTRICTED.user[1:]
@@ -108,7 +111,8 @@ class UpstreamPool:
     def follow_cluster(self) -> None:
         """Close the upstreams to failed, removed or moved nodes, and end former primaries' incarnations.
 
-        A primary that has only stepped down keeps its upstreams, because it still has to answer them.
+        A primary that has only stepped down keeps its upstreams, because it still has to answer them. One
+        that was removed keeps them until it has.
         """
         cluster = self._context.cluster
         if cluster is None:
@@ -122,15 +126,20 @@ class UpstreamPool:
             if node.is_failing:
                 upstream.close("it has failed")
             elif nodes.get(node.id) is not node:
-                upstream.close("it has left the cluster")
+                until_ms = self._context.keyspace.steady_ms + PROXY_WAIT_MS
+                self._to_former_members.setdefault(upstream, until_ms)
             elif not node.is_myself and node.ip != upstream.address[0]:
                 upstream.close("it has moved")  # nothing may ever answer at the old address
             elif node.is_primary and isinstance(incarnation, Incarnation) and incarnation.is_over:
                 upstream.incarnation = self._incarnation_of(node, incarnation.dataset)  # promoted again
 
     def sweep(self) -> None:
-        """Close the shared upstreams that have been idle for `IDLE_MS`. Called on each tick."""
+        """Close the answered upstreams to former members, and the idle shared ones. Called on each tick."""
         now_ms = self._context.keyspace.steady_ms
+        for upstream, until_ms in list(self._to_former_members.items()):
+            if not upstream.requests or now_ms >= until_ms:
+                del self._to_former_members[upstream]
+                upstream.close("it has left the cluster")
         if now_ms < self._next_sweep_ms:
             return
         self._next_sweep_ms = now_ms + IDLE_MS

@@ -1,4 +1,4 @@
-"""A node that has left a self-managing cluster, but still runs behind the cluster's DNS name."""
+"""A node that has left its cluster, but still runs behind a DNS name or a load balancer."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import pytest
 
 from tests.ports import free_port
 from tests.processes.fleet import has_layout, owner_of, running_fleet
-from tests.processes.nodes import ask, connect, wait_until
+from tests.processes.nodes import ask, connect, running_node, wait_until
 
 pytestmark = pytest.mark.processes
 
@@ -27,3 +27,16 @@ def test_its_plain_port_is_closed_until_it_may_join_again(tmp_path):
         spare.ask("CLUSTER", "RESET", "HARD")
         wait_until(lambda: has_layout(nodes, 1), "it has joined again")
         assert ask(port, "GET", "key") == "value"
+
+
+def test_a_reset_closes_the_plain_port_of_a_node_without_seeds_until_it_has_slots(tmp_path):
+    port = free_port()
+    with running_node(tmp_path, "--cluster-enabled", "yes", "--cluster-plain-port", str(port)) as node:
+        assert ask(port, "PING") == "PONG"
+        node.ask("CLUSTER", "ADDSLOTSRANGE", 0, 16383)
+        node.ask("CLUSTER", "RESET")
+        with pytest.raises(ConnectionRefusedError):
+            connect(port)
+
+        node.ask("CLUSTER", "ADDSLOTSRANGE", 0, 16383)
+        assert ask(port, "PING") == "PONG"
