@@ -32,7 +32,7 @@ from shoal.node.runtime.peer_task_driver import PeerTaskDriver
 from shoal.node.runtime.process.log import Log
 from shoal.node.runtime.system import SYSTEM, System
 from shoal.node.server.cluster.settings import apply_config
-from shoal.node.server.cluster_wiring import join_cluster, recall_shard
+from shoal.node.server.cluster_wiring import join_cluster, recall_cluster
 from shoal.node.server.config.directive_types import DirectiveError
 from shoal.node.server.server import Server
 
@@ -57,7 +57,7 @@ class ClusterNodeRuntime(NodeRuntime):
     def _before_loading(self, certificates: Certificates, saved: SavedConfig | None) -> None:
         """Create the bus, which does not listen yet, and the upstream connector. Apply the shared state."""
         config = self.server.config
-        recall_shard(self.server.context, saved)  # lets a Sentinel port name the primary during loading
+        recall_cluster(self.server.context, saved)
         self.bus = Bus(self.cluster_driver, self.nursery, BusGuard(config, certificates, self.log))
         self._configure_bus()
         config.on_change(["cluster-link-sendbuf-limit", "bind-source-addr"], self._configure_bus)

@@ -12,7 +12,6 @@ from random import Random
 
 from shoal.cluster.machine import ClusterMachine
 from shoal.cluster.reports import LinkBuffer
-from shoal.cluster.routing import sole_owner
 from shoal.cluster.settings import ClusterSettings
 from shoal.cluster.slot_owners.handoffs import slots_in_stages
 from shoal.cluster.state.handoff_state import Handoff, Stage
@@ -31,22 +30,17 @@ from shoal.node.server.server import Server
 from shoal.node.server.state.context import ServerContext
 
 
-def recall_shard(context: ServerContext, saved: SavedConfig | None) -> None:
-    """Keep the view from nodes.conf, so that a single shard can answer as a Sentinel while it loads.
-
-    With `cluster-single-shard`, one primary has all slots, and clients may find it as they would by Sentinel.
-    Like a Sentinel that restarts, it names the primary that it knew last. If that was the node itself, it
-    cannot tell who has taken over, and keeps nothing.
-    """
-    if saved is not None and context.config.cluster_single_shard:
-        view = restore_view(saved, context.keyspace.steady_ms)
-        context.saved_view = None if sole_owner(view) in (None, view.myself) else view
+def recall_cluster(context: ServerContext, saved: SavedConfig | None) -> None:
+    """Keep the view from nodes.conf, so that clients can ask for the topology while the dataset loads."""
+    if saved is not None:
+        context.saved_view = restore_view(saved, context.keyspace.steady_ms)
 
 
 def join_cluster(
     server: Server, settings: ClusterSettings, rng: Random, saved: SavedConfig | None, now_ms: int
 ) -> ClusterMode:
     """Start the cluster state machine, from the contents of nodes.conf if there are any."""
+    server.context.saved_view = None
     server.link_buffer = lambda link: LinkBuffer()  # until a runtime with sockets replaces it
     data_shard = server.replication.provenance.recorded_shard  # the shard ID in the data files
     dataset = ServerDataset(server.context, server.replication)

@@ -163,7 +163,7 @@ def hello(session: ServerSession, *args: bytes) -> Reply:
         return {**reply, b"mode": b"sentinel", b"modules": []}
     # These clients have no cluster support. They come through the proxy, or a test's address for the primary.
     hides_cluster = session.is_plain or session.is_on_primary_endpoint
-    reply[b"mode"] = b"standalone" if server.cluster is None or hides_cluster else b"cluster"
+    reply[b"mode"] = b"cluster" if server.config.cluster_enabled and not hides_cluster else b"standalone"
     reply[b"role"] = b"master" if session.is_plain else server.role_name
     reply[b"modules"] = loaded_modules(emulation) if emulation else server.table.fixed_reply(loaded_modules)
     if server.config.availability_zone:

@@ -252,7 +252,7 @@ class Upstream(UpstreamPipeline):
 
     def _handshake_refusal(self, error: bytes) -> Refusal:
         """Reword an error of the handshake, so that a client does not take it for one about itself."""
-        # A node has no cluster until it has loaded its files.
+        # Before 0.7, a node denies its cluster mode until it has loaded its files.
         if error.startswith(_TRANSIENT) or KnownError.CLUSTER_DISABLED.matches(error):
             return self._unreachable(printable(error))
         if KnownError.UNKNOWN_COMMAND.matches(error):

@@ -90,7 +90,7 @@ class ServerContext:
         self.cluster: ClusterMachine | None = None
         """Set once the node has joined its cluster. Parts only read it; `ClusterMode` drives it."""
         self.saved_view: ClusterView | None = None
-        """What nodes.conf said at the start. A single shard answers from it as a Sentinel while it loads."""
+        """What nodes.conf said at the start, until `cluster` is set."""
 
         self.sessions: dict[int, Session] = {}
         """The connected clients, by ID."""

@@ -91,6 +91,27 @@ def test_a_node_that_ends_while_it_loads_leaves_its_files_as_they_are(
         assert node.ask("DEBUG", "DIGEST") == digest
 
 
+def test_a_cluster_node_that_loads_answers_from_nodes_conf(tmp_path: Path) -> None:
+    with running_node(tmp_path, "--cluster-enabled", "yes", *DEBUG) as node:
+        node.ask("CLUSTER", "ADDSLOTSRANGE", 0, 16383)
+        wait_until(lambda: "cluster_state:ok" in str(node.ask("CLUSTER", "INFO")), "it serves")
+        slots = node.ask("CLUSTER", "SLOTS")
+        node_id = str(node.ask("CLUSTER", "MYID"))
+        restart_slowly(node)
+        assert node.ask("CLUSTER", "SLOTS") == slots
+        assert node_id in str(node.ask("CLUSTER", "SHARDS"))
+        assert node.ask("READONLY") == "OK"
+        assert "'mode', 'cluster'" in str(node.ask("HELLO"))
+        for args in (("NODES",), ("EVENTS",), ("SLOT-STATS", "SLOTSRANGE", 0, 0)):
+            assert refusal(node, "CLUSTER", *args).startswith("LOADING")
+
+        node.ask("CONFIG", "SET", "key-load-delay", 0)
+        node.wait_ready()
+        node.ask("CLUSTER", "DELSLOTS", 0)
+        node.ask("CONFIG", "SET", "cluster-hide-partial-slot-map", "no")
+        assert node.ask("CLUSTER", "SLOTS") != slots
+
+
 def contents(directory: Path) -> dict[str, bytes]:
     return {
         str(path): path.read_bytes() for path in directory.rglob("*") if path.is_file() and path.name != "log"

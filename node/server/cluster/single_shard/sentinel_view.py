@@ -25,11 +25,17 @@ UNKNOWN_ADDRESS = ("?", 0, 0)
 
 
 def known_view(context: ServerContext) -> ClusterView | None:
-    """Return what this node knows of the cluster, or None.
+    """Return what this node knows of the cluster as a Sentinel, or None.
 
-    While its files load, that is the content of nodes.conf, provided that it names another primary.
+    While its files load, a single shard names the primary in nodes.conf, like a Sentinel that restarts. If
+    that was the node itself, it cannot tell who has taken over.
     """
-    return context.saved_view if context.cluster is None else context.cluster.view
+    if context.cluster is not None:
+        return context.cluster.view
+    view = context.saved_view
+    if view is None or not context.config.cluster_single_shard:
+        return None
+    return None if sole_owner(view) in (None, view.myself) else view
 
 
 class SentinelView:

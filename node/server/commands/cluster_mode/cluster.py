@@ -6,7 +6,7 @@ They are declared in `declarations/cluster.py`. The *view* is what this node kno
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING
 
 from shoal.cluster import reports
@@ -18,6 +18,7 @@ from shoal.cluster.state.node import Node
 from shoal.node.dataset.algorithms.numbers import require_integer
 from shoal.node.resp.replies import OK, CommandError, Reply, Verbatim
 from shoal.node.server.cluster.doubt_log import tombstones
+from shoal.node.server.gate_checks import LOADING
 from shoal.node.server.server import Server
 from shoal.node.server.server_session import ServerSession
 
@@ -30,10 +31,16 @@ PARTIAL_SLOT_MAP = "CLUSTERDOWN This node does not know the owners of all slots"
 
 
 def cluster_of(session: ServerSession) -> ClusterMode:
-    """Return the server's cluster mode, or raise CommandError if it is disabled."""
-    if session.server.cluster is None:
-        raise CommandError(DISABLED)
-    return session.server.cluster
+    """Return the server's cluster mode, or raise CommandError if it is disabled or has yet to start."""
+    server = session.server
+    if server.cluster is None:
+        raise CommandError(LOADING if _is_starting(server) else DISABLED)
+    return server.cluster
+
+
+def _is_starting(server: Server) -> bool:
+    """Whether this is a cluster node that loads its files. It starts cluster mode only afterwards."""
+    return server.cluster is None and server.config.cluster_enabled and server.loading
 
 
 # --- topology ------------------------------------------------------------------------------------------
@@ -141,12 +148,19 @@ def _nodes_report(cluster: ClusterMode, addressing: Addressing) -> Reply:
 
 
 def cluster_slots(session: ServerSession) -> Reply:
-    cluster = cluster_of(session)
-    if session.server.config.cluster_hide_partial_slot_map and _hides_slot_map(session, cluster.view):
+    view = session.server.context.saved_view or cluster_of(session).view
+    if session.server.config.cluster_hide_partial_slot_map and _hides_slot_map(session, view):
         # Some clients would adopt the map, and never ask for another. After an error, they keep theirs.
         raise CommandError(PARTIAL_SLOT_MAP)
+    return _slot_map(session, reports.cluster_slots)
+
+
+def _slot_map(session: ServerSession, report: Callable[[ClusterView, Addressing], Reply]) -> Reply:
+    """Build CLUSTER SLOTS or CLUSTER SHARDS. While the files load, nodes.conf answers, as in Redis."""
     addressing = _addressing(session)
-    return cluster.cached_report(("SLOTS", addressing), lambda view: reports.cluster_slots(view, addressing))
+    if (saved_view := session.server.context.saved_view) is not None:
+        return report(saved_view, addressing)
+    return cluster_of(session).cached_report((report, addressing), lambda view: report(view, addressing))
 
 
 def _hides_slot_map(session: ServerSession, view: ClusterView) -> bool:
@@ -163,10 +177,7 @@ def _hides_slot_map(session: ServerSession, view: ClusterView) -> bool:
 
 
 def cluster_shards(session: ServerSession) -> Reply:
-    addressing = _addressing(session)
-    return cluster_of(session).cached_report(
-        ("SHARDS", addressing), lambda view: reports.cluster_shards(view, addressing)
-    )
+    return _slot_map(session, reports.cluster_shards)
 
 
 def _addressing(session: ServerSession) -> Addressing:
@@ -275,7 +286,7 @@ def _set_readonly(session: ServerSession, is_on: bool) -> Reply:
     """Set READONLY mode. Outside a cluster, that needs CLIENT CAPA REDIRECT or an emulated Valkey 8."""
     emulation = session.emulation
     is_standalone_command = emulation is not None and emulation.release.is_valkey_since(8, 0)
-    if not (session.follows_redirects or is_standalone_command):
+    if not (session.follows_redirects or is_standalone_command or _is_starting(session.server)):
         cluster_of(session)
     session.readonly = is_on
     return OK
