@@ -4,17 +4,19 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
 from itertools import pairwise
 from math import ceil, sqrt
 
-from rich.console import Group, RenderableType
+from rich.console import Console, ConsoleOptions, Group, RenderableType, RenderResult
 from rich.layout import Layout
+from rich.segment import SegmentLines
 from rich.table import Table
 from rich.text import Text
 
 from shoal.cli.console.output import escape
 from shoal.cli.live.overview import FAINT_HEAT, SLOTS_PER_CELL, Hot, NodeRow, Overview, SlowRow
-from shoal.cli.live.selection import COLUMNS, HELP, Selection
+from shoal.cli.live.selection import COLUMNS, HELP, KEYS, Selection
 from shoal.cli.observe.wording import EventRow, microseconds, rate
 from shoal.cluster.slots import key_slot
 
@@ -24,6 +26,8 @@ _LEVELS = " ▁▂▃▄▅▆▇█"
 _LABEL_WIDTH = 6
 _NOTICES_SHOWN = 2
 _EVENTS_IN_REPORT = 10
+_HEADER_AND_FOOTER_ROWS = 2
+_HEADING_ROWS = 2
 _NARROW = 60
 _PORT_WIDTH = 7
 _HEADER = ("Commands/s", "Keys", "Memory", "Nodes up")
@@ -53,7 +57,7 @@ class Screen:
         self._position = selection.position(self._rows)
 
     def report(self) -> RenderableType:
-        summary = self._summary(self._rows, None, _EVENTS_IN_REPORT)
+        summary = [*self._summary(self._rows, None), *_events(self._main_events()[:_EVENTS_IN_REPORT])]
         return Group(self._header(), *summary, *self._workload(self._overview.slow_log[:_EVENTS_IN_REPORT]))
 
     def frame(self, height: int) -> RenderableType:
@@ -74,9 +78,15 @@ class Screen:
                 return self._workload(self._overview.slow_log[self._selection.scroll :][:height])
             case "why":
                 return self._problems()
+            case "keys":
+                return self._list("Keys", list(KEYS.items()), "")
         room = max(height // 2 - 3, 1)
         first = max(self._position + 1 - room, 0)
-        return self._summary(self._rows[first : first + room], selected, height // 2)
+        summary = Group(*self._summary(self._rows[first : first + room], selected))
+        return [_WithEvents(summary, self._main_events(), height - _HEADER_AND_FOOTER_ROWS)]
+
+    def _main_events(self) -> list[EventRow]:
+        return [event for event in self._overview.events if not event.is_detail]
 
     def _header(self) -> Text:
         overview = self._overview
@@ -100,7 +110,7 @@ class Screen:
             place = "a standalone server has no slots"
         return _line(_text(f"Key: {key}_", "bold"), _text(place if key else ""), _text("(Esc closes)", "dim"))
 
-    def _summary(self, rows: list[NodeRow], selected: NodeRow | None, events: int) -> list[RenderableType]:
+    def _summary(self, rows: list[NodeRow], selected: NodeRow | None) -> list[RenderableType]:
         overview = self._overview
         shown = None if selected is None else _NOTICES_SHOWN
         notices = [
@@ -121,7 +131,6 @@ class Screen:
             self._nodes(rows, selected),
             _line(*(_text(f"  {remark}", "dim") for remark in remarks)),
             self._hot_lists(),
-            *_events([event for event in overview.events if not event.is_detail][:events]),
         ]
 
     def _hot_lists(self) -> RenderableType:
@@ -220,6 +229,22 @@ class Screen:
         widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
         lines = [_line(_text("  ".join(map(str.ljust, row, widths)).rstrip())) for row in rows]
         return ["", _text(title, "bold"), *lines, *_remark(note, is_empty=not rows)]
+
+
+@dataclass(frozen=True, slots=True)
+class _WithEvents:
+    """Draws `body`, and as many events as then fit in `height` rows. If none does, it omits their heading."""
+
+    body: RenderableType
+    events: Sequence[EventRow]
+    height: int
+
+    def __rich_console__(self, console: Console, options: ConsoleOptions) -> RenderResult:
+        lines = console.render_lines(self.body, options.reset_height())
+        yield SegmentLines(lines, new_lines=True)
+        room = self.height - len(lines) - _HEADING_ROWS
+        if room > 0 and self.events:
+            yield from _events(self.events[:room])
 
 
 def _remark(note: str, *, is_empty: bool) -> list[Text]:

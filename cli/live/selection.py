@@ -8,7 +8,20 @@ from dataclasses import dataclass
 from shoal.cli.live.overview import NodeRow, Overview
 from shoal.cli.observe.wording import microseconds, rate, size
 
-HELP = "q quit  j/k select  Enter details  s/r sort  / key  l slow log  e events  w why"
+HELP = "q quit  ? keys  j/k select  Enter details  / key  l slow log  e events  w why"
+KEYS = {
+    "j, k, ↓, ↑": "Select a node, or scroll a list",
+    "Enter": "Show the selected node's details",
+    "s, →, ←": "Sort by another column",
+    "r": "Reverse the order",
+    "/": "Find a key's slot and node",
+    "l": "Show the costliest commands, the errors and the slow log",
+    "e": "Show all events",
+    "w": "Explain the problems",
+    "?": "Show this list",
+    "Esc": "Return to the overview",
+    "q": "Quit",
+}
 
 
 @dataclass(frozen=True, slots=True)
@@ -31,7 +44,7 @@ COLUMNS = (
     Column("errors/s", lambda node: node.errors, rate, min_screen_width=120),
 )
 _ORDERS = (None, *COLUMNS)
-_PAGES = {"enter": "details", "e": "events", "l": "slow", "w": "why", "escape": "overview"}
+_PAGES = {"enter": "details", "e": "events", "l": "slow", "w": "why", "?": "keys", "escape": "overview"}
 
 
 @dataclass(slots=True)

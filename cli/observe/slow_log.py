@@ -7,9 +7,11 @@ from dataclasses import dataclass
 
 from shoal.cli.network.replies import Reply
 from shoal.cli.observe.fields import Ask, as_list, as_text
+from shoal.support.releases import TOOL_NAME
 
 MAX_ENTRIES = 128
 _COMMAND_LENGTH = 200
+_POLLS = frozenset({"CLUSTER", "INFO", "DBSIZE", "HELLO", "PING"})
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,7 +46,8 @@ class SlowLog:
     async def read(self, own: Collection[str]) -> list[SlowCommand] | None:
         """Return the slow commands, newest first, or None if the node refuses.
 
-        The tool's own commands, whose first two words are in `own`, are left out.
+        The tool's own commands, whose first two words are in `own`, are left out. So are the polls of
+        Shoal's other commands, such as `shoal status`.
         """
         reply = await self._ask(("SLOWLOG", "GET", 1))
         if reply is None:
@@ -53,10 +56,16 @@ class SlowLog:
         if entries and (missing := entries[0].id - self._last_id) > 1:
             entries = parse_slow_log(await self._ask(("SLOWLOG", "GET", min(missing + 1, MAX_ENTRIES))))
         if new := [entry for entry in entries if entry.id > self._last_id]:
-            foreign = [entry for entry in new if " ".join(entry.command.split()[:2]) not in own]
+            foreign = [entry for entry in new if not _is_poll(entry, own)]
             self._last_id = new[0].id
             self._entries = [*foreign, *self._entries][:MAX_ENTRIES]
         return self._entries
+
+
+def _is_poll(entry: SlowCommand, own: Collection[str]) -> bool:
+    name = entry.command.partition(" ")[0]
+    is_from_tool = entry.client.endswith(f" {TOOL_NAME}")
+    return " ".join(entry.command.split()[:2]) in own or (is_from_tool and name in _POLLS)
 
 
 def parse_slow_log(reply: Reply) -> list[SlowCommand]:

@@ -7,12 +7,17 @@ from collections import Counter
 from urllib.request import ProxyHandler, build_opener
 
 import pytest
+from rich.console import Console
 
 from shoal.cli.live.monitor import HISTORY_ROUNDS
+from shoal.cli.live.screen import Screen
+from shoal.cli.live.selection import Selection
 from shoal.cli.observe.activity import Activity, Counts, difference, parse_counts, percentile
 from shoal.cli.observe.events import NodeEvent
+from shoal.cli.observe.slow_log import SlowLog
 from shoal.cli.observe.traffic import KeyMeter
 from shoal.cluster.state.history import Kind, Note
+from shoal.support.releases import TOOL_NAME
 from tests.observing.staged import Stage, serving
 
 
@@ -139,6 +144,47 @@ def test_votes_do_not_push_out_their_failover(stage):
     for moment, note in enumerate(notes):
         stage.timeline.add("b", NodeEvent(note, moment, moment))
     assert [event.text for event in stage.play().events if not event.is_detail] == ["a took over"]
+
+
+def drawn(overview, selection, height):
+    console = Console(width=80, height=height)
+    lines = console.render_lines(Screen(overview, selection, 80).frame(height))
+    return ["".join(segment.text for segment in line).strip() for line in lines]
+
+
+def test_top_has_the_heading_of_the_events_only_above_an_event(stage):
+    node = stage.lines[0].id
+    stage.timeline.add(node, NodeEvent(Note(Kind.FAILOVER, node, "took over"), 1, 1))
+    overview = stage.play()
+    frames = [drawn(overview, Selection(), height) for height in range(10, 25)]
+    for lines in frames:
+        assert ("Events" in lines) == any("took over" in line for line in lines), lines
+    assert "Events" not in frames[0] and any(lines[-3] == "Events" for lines in frames)
+
+
+def test_a_question_mark_lists_the_keys_of_top(stage):
+    overview, selection = stage.play(), Selection()
+    assert "? keys" in drawn(overview, selection, 24)[-1]
+    selection.press("?", overview)
+    assert any(line.endswith("Reverse the order") for line in drawn(overview, selection, 24))
+
+
+async def test_the_slow_log_leaves_out_the_polls_of_other_shoal_commands():
+    sent = [
+        ("INFO replication", TOOL_NAME),
+        ("CLUSTER SHARDS", TOOL_NAME),
+        ("MIGRATE", TOOL_NAME),
+        ("INFO", "app"),
+    ]
+    entries = [
+        [number, 1, 20_000, command.encode().split(), b"127.0.0.1:1", name.encode()]
+        for number, (command, name) in enumerate(sent)
+    ]
+
+    async def ask(command):
+        return entries[::-1][: command[2]]
+
+    assert [each.command for each in await SlowLog(ask).read(own=())] == ["INFO", "MIGRATE"]
 
 
 def test_a_key_in_an_event_is_a_stored_value(stage):
