@@ -101,7 +101,7 @@ async def run_add_node(
         )
         if primary is not None:
             await _require_same_durability(link, cluster.connection(primary.id))
-        printer.step(f"Send CLUSTER MEET to node {new} to make it join the cluster.")
+        printer.trace(f"Send CLUSTER MEET to node {new} to make it join the cluster.")
         known = primary or view.nodes[0]  # gossip might not name the primary before REPLICATE does
         peer = await read_peer_address(cluster.connection(known.id))
         expect_ok(await link.call(*peer.meet_command), "meeting")

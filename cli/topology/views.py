@@ -455,7 +455,8 @@ class Topology:
         if node.is_witness:
             raise CliError(f"{node.address} is a witness, which holds no data; give a primary")
         if not node.is_primary:
-            raise CliError(f"{node.address} is a replica; give its primary, {node.entry.primary_id}")
+            primary = node.with_addresses(node.entry.primary_id or "which it does not know")
+            raise CliError(f"{node.address} is a replica; give its primary, {primary}")
         return node
 
     @property
