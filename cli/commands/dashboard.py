@@ -12,6 +12,7 @@ import trio
 from shoal.cli.commands.watching import watching
 from shoal.cli.console.output import Printer
 from shoal.cli.errors import CliError
+from shoal.cli.live.key_lookup import KeyRow, look_up_key
 from shoal.cli.live.monitor import Monitor
 from shoal.cli.live.web import build_http_server
 from shoal.cli.network.addresses import Address
@@ -36,11 +37,19 @@ async def run_dashboard(
         ):
             monitor = Monitor(observer, title)
             token = secrets.token_hex(16)
-            nursery.start_soon(build_http_server(monitor, [listen.host, *names], token).serve, listener)
+            # The token travels without TLS, so it unlocks values only if no other machine is meant to ask.
+            is_private = ip_address(ip).is_loopback and not names
+
+            async def look_up(key: bytes) -> list[KeyRow]:
+                return await look_up_key(observer.poll, credentials, key, with_preview=is_private)
+
+            server = build_http_server(monitor, [listen.host, *names], token, look_up)
+            nursery.start_soon(server.serve, listener)
             if not ip_address(ip).is_loopback:
                 printer.warning(
                     "The page has no login and no TLS. Anyone who reaches it sees the nodes and their "
-                    "figures. With the token in the URL, it also shows hot keys and slow commands."
+                    "figures. With the token in the URL, it also shows hot keys, slow commands, "
+                    "and the type, size and TTL of any key."
                 )
             url = f"http://{Address(listen.host or ip, port)}/{token}/"
             printer.line(f"The dashboard is at {url} (Ctrl-C stops it)")

@@ -1,20 +1,24 @@
-"""The routes of `shoal dashboard`. No request causes a command to a node.
+"""The routes of `shoal dashboard`. Only a key's lookup, which needs the token, sends commands to a node.
 
 The page loads /history once, and then extends it with the last few samples, which /state repeats.
-Every route is also under /TOKEN/, and only there does the state have stored values. The token is in the path
-so that the page's relative links, and scripts that append "state" to the printed URL, keep it.
+Every public route is also under /TOKEN/, and only there does the state have stored values. The token is in
+the path so that the page's relative links, and scripts that append "state" to the printed URL, keep it.
 """
 
 from __future__ import annotations
 
 import json
 import re
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Awaitable, Callable, Collection, Sequence
 from dataclasses import asdict
 from functools import partial
 from importlib.resources import files
 
+import trio
+
 from shoal.cli.console.terminal import print_stderr
+from shoal.cli.errors import CliError
+from shoal.cli.live.key_lookup import KeyRow
 from shoal.cli.live.monitor import Monitor
 from shoal.cli.live.totals import Sample
 from shoal.cli.network.addresses import is_ip
@@ -24,8 +28,10 @@ MAX_CONNECTIONS = 64
 SAMPLES_IN_STATE = 15
 _CONTENT_TYPES = {"html": "text/html", "css": "text/css", "js": "text/javascript"}
 
+Lookup = Callable[[bytes], Awaitable[Sequence[KeyRow]]]
 
-def build_http_server(monitor: Monitor, names: Sequence[str], token: str) -> HttpServer:
+
+def build_http_server(monitor: Monitor, names: Sequence[str], token: str, look_up: Lookup) -> HttpServer:
     """Build the dashboard's server.
 
     `names` are the host names under which browsers may ask, besides localhost and IP addresses.
@@ -47,7 +53,21 @@ def build_http_server(monitor: Monitor, names: Sequence[str], token: str) -> Htt
     routes["/state"] = _json_page(monitor, partial(state, with_values=False))
     routes[f"/{token}/state"] = _json_page(monitor, partial(state, with_values=True))
     refusal = partial(_refusal, {"localhost", *map(str.lower, names)})
-    return HttpServer(routes, refusal, print_stderr, MAX_CONNECTIONS, has_secret_routes=True)
+    lookups = {f"/{token}/key": partial(_key_page, look_up, trio.Lock())}
+    return HttpServer(
+        routes, refusal, print_stderr, MAX_CONNECTIONS, has_secret_routes=True, query_routes=lookups
+    )
+
+
+async def _key_page(look_up: Lookup, turn: trio.Lock, key: bytes) -> Response:
+    """Describe a key. Lookups take turns, so that browsers cannot use up the nodes' connections."""
+    document: dict[str, object]
+    try:
+        async with turn:
+            document = {"rows": [asdict(row) for row in await look_up(key)], "error": ""}
+    except CliError as failure:
+        document = {"rows": [], "error": str(failure)}
+    return Response(json.dumps(document).encode(), content_type="application/json")
 
 
 async def _fixed_page(response: Response) -> Response:

@@ -131,7 +131,7 @@ def serving(monitor: Monitor) -> Iterator[str]:
 
     async def serve() -> None:
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(build_http_server(monitor, [], "token").serve, listener)
+            nursery.start_soon(build_http_server(monitor, [], "token", look_up=None).serve, listener)
             await trio.to_thread.run_sync(done.wait)
             nursery.cancel_scope.cancel()
 

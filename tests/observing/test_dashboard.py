@@ -196,6 +196,27 @@ def test_stored_values_need_the_token(cluster, url, browser):
     assert browser.get_log("browser") == []
 
 
+def test_enter_shows_a_keys_type_and_ttl_and_only_on_this_machine_its_value(cluster, page):
+    key, value = "<b>é&?%41", "<img src=x>" + "x" * 1000
+    call(cluster.primary_of(key), "SET", key, value, "EX", 10 * 3600)
+    page.press("/", key, Keys.ENTER)
+    page.wait_for("#found", "string, 1011 bytes")
+    assert page.text("#found").endswith("expires in 10 hours")  # this dashboard has --allow-host
+
+    other = Page(page.browser)
+    first_tab = page.browser.current_window_handle
+    with dashboard(cluster.url) as private_url:
+        page.browser.switch_to.new_window("tab")
+        try:
+            other.browser.get(private_url)
+            other.wait_for("#state", "healthy")
+            other.press("/", key, Keys.ENTER)
+            other.wait_for("#found code", f"{value[:200]}…")
+        finally:
+            page.browser.close()
+            page.browser.switch_to.window(first_tab)
+
+
 def test_the_keyboard_finds_keys_sorts_and_opens_details(cluster, page, tmp_path):
     wait_until(
         lambda: page.press(Keys.TAB) or page.evaluate("document.activeElement === ring"), "Tab gets there"

@@ -3,6 +3,7 @@
 import { drawCharts, listenToCharts } from "./charts.js";
 import { byId, element, show, term } from "./elements.js";
 import { drawEvents, listenToEvents } from "./events.js";
+import { listenToLookup } from "./lookup.js";
 import { accept, load, overview } from "./model.js";
 import { drawNodes, listenToNodes } from "./nodes.js";
 import { drawRing, listenToRing } from "./ring.js";
@@ -48,7 +49,7 @@ function draw() {
 }
 
 function listen() {
-  for (const listenTo of [listenToRing, listenToNodes, listenToCharts, listenToEvents]) listenTo();
+  for (const listenTo of [listenToRing, listenToLookup, listenToNodes, listenToCharts, listenToEvents]) listenTo();
   byId("pause").addEventListener("click", () => {
     isPaused = !isPaused;
     show("pause", isPaused ? "Resume" : "Pause");

@@ -19,6 +19,12 @@ export async function load(name) {
   return (response.status === 404 ? await get(`../${name}`) : response).json();
 }
 
+// What the databases have under a key's name: the KeyRows of key_lookup.py, or an error.
+export async function lookUp(key) {
+  const response = await get(`key?${encodeURIComponent(key)}`);
+  return response.ok ? response.json() : { rows: [], error: "To read a key, open the URL that shoal dashboard printed." };
+}
+
 const toSample = (row) => Object.fromEntries(columns.map((name, index) => [name, row[index]]));
 
 // A state repeats the last few samples. The whole hour is needed only if they do not join those that we have.

@@ -14,6 +14,7 @@ import traceback
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from http import HTTPStatus
+from urllib.parse import unquote_to_bytes
 
 import h11
 import trio
@@ -33,10 +34,12 @@ class Response:
 
 
 Page = Callable[[], Awaitable[Response]]
+QueryPage = Callable[[bytes], Awaitable[Response]]
+"""A page that gets the URL's query, percent-decoded."""
 
 
 class HttpServer:
-    """Serves `routes`, which maps paths to pages.
+    """Serves `routes`, which maps paths to pages, and `query_routes`.
 
     `refusal` takes the peer's address and the Host header, and says why the request is not allowed.
     The reply to an unknown path lists the routes, unless some are secret.
@@ -50,9 +53,11 @@ class HttpServer:
         max_connections: int,
         *,
         has_secret_routes: bool = False,
+        query_routes: Mapping[str, QueryPage] | None = None,
     ) -> None:
         self._listed = "/" if has_secret_routes else ", ".join(routes)
         self._routes, self._refusal, self._warn = routes, refusal, warn
+        self._query_routes = query_routes or {}
         self._max_connections = max_connections
         self._connections: list[trio.CancelScope] = []
         """Oldest first."""
@@ -91,12 +96,14 @@ class HttpServer:
     async def _respond(self, request: h11.Request, address: str) -> Response:
         if reason := self._refusal(address, dict(request.headers).get(b"host", b"").decode("latin-1")):
             return Response(f"{reason}\n".encode(), HTTPStatus.FORBIDDEN)
-        path = request.target.decode("latin-1").partition("?")[0]
-        if path not in self._routes:
+        path, _, query = request.target.decode("latin-1").partition("?")
+        if path not in self._routes and path not in self._query_routes:
             return Response(f"Not Found. Try {self._listed}\n".encode(), HTTPStatus.NOT_FOUND)
         if request.method not in (b"GET", b"HEAD"):
             return _error(HTTPStatus.METHOD_NOT_ALLOWED)
         try:
+            if path in self._query_routes:
+                return await self._query_routes[path](unquote_to_bytes(query))
             return await self._routes[path]()
         except Exception:  # a page only reads, so its failure must not end the process
             self._warn(f"The page {path} failed: {traceback.format_exc()}")
