@@ -39,6 +39,10 @@ TESTED_BY = {
             "reachability.forced_repair",
         ],
         "test_voting_replicas_restore_the_failover_of_two_shards": ["resilience.too_few_voters"],
+        "test_a_spare_replica_restores_the_third_shard": ["resilience._new_shard_command"],
+        "test_a_node_that_has_restarted_empty_is_added_again_and_then_its_old_id_is_removed": [
+            "reachability._with_replacement"
+        ],
         "test_added_replicas_give_a_durable_shard_its_quorum_and_then_a_spare": [
             "durability._no_write_quorum",
             "durability.shards_without_a_spare",
