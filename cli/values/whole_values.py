@@ -7,6 +7,7 @@ from typing import NamedTuple
 
 from shoal.cli.network.client import Command
 from shoal.cli.network.replies import Reply
+from shoal.cli.values.hyperloglogs import canonical_string
 
 _MOST_BYTES = 1 << 20
 _MOST_ELEMENTS = 10_000
@@ -16,6 +17,12 @@ def _unchanged(reply: Reply) -> object:
     if not isinstance(reply, (bytes, list)):
         raise TypeError("no value")
     return reply
+
+
+def _string(reply: Reply) -> object:
+    if not isinstance(reply, bytes):
+        raise TypeError("no string")
+    return canonical_string(reply)
 
 
 def _members(reply: Reply) -> object:
@@ -85,7 +92,7 @@ class TypeReader(NamedTuple):
 
 
 _READERS = {
-    b"string": TypeReader("STRLEN", _MOST_BYTES, lambda key: ("GET", key)),
+    b"string": TypeReader("STRLEN", _MOST_BYTES, lambda key: ("GET", key), _string),
     b"list": TypeReader("LLEN", _MOST_ELEMENTS, lambda key: ("LRANGE", key, 0, -1)),
     b"set": TypeReader("SCARD", _MOST_ELEMENTS, lambda key: ("SMEMBERS", key), _members),
     b"hash": TypeReader("HLEN", _MOST_ELEMENTS, lambda key: ("HGETALL", key), _pairs),
