@@ -19,6 +19,8 @@ from shoal.cli.transfer.selection import Selection
 from shoal.cli.transfer.sources import open_source
 from shoal.cli.transfer.verifier import Finding, Findings, list_unmatched, verify
 
+_OBVIOUS_DIFFERENCES = 10
+"""So many need no summary."""
 _DESCRIPTIONS = {
     Kind.ONLY_IN_A: "only in A",
     Kind.ONLY_IN_B: "only in B",
@@ -99,6 +101,9 @@ def _report(findings: Findings, printer: Printer, *, shows_databases: bool) -> N
     total = findings.counts.total()
     if total > len(listed):
         printer.line(f"... and {total - len(listed)} more. Select some with --match.")
+    if total > _OBVIOUS_DIFFERENCES:
+        kinds = [f"{_DESCRIPTIONS[kind]} ({number})" for kind, number in findings.counts.most_common()]
+        printer.line(f"By kind: {', '.join(kinds)}")
     if total:
         printer.error(f"Found {count(total, 'difference')} in {count(findings.compared, 'key')}.")
     else:

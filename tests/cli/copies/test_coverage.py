@@ -42,3 +42,13 @@ def test_several_patterns_add_up(pair):
     assert shoal("compare", a.address, b.address, *patterns).document["different_keys"] == 3
     assert shoal("import", b.address, "--from", a.address, *patterns).document["imported_keys"] == 3
     assert (a.ask("KEYS", "*"), sorted(b.ask("KEYS", "*"))) == (["cache:2"], ["order:1", "user:1", "user:2"])
+
+
+def test_many_differences_are_counted_by_kind(pair):
+    a, b = pair
+    a.ask("MSET", *(word for key in range(12) for word in (key, "a")))
+    b.ask("MSET", 0, "b", 1, "b", "extra", "b")
+    assert shoal("compare", a.address, b.address).lines[-2:] == [
+        "By kind: only in A (10), another value (2), only in B (1)",
+        "[ERR] Found 13 differences in 13 keys.",
+    ]
