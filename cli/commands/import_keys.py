@@ -18,7 +18,7 @@ from shoal.cli.compaction_rules import (
     printed_if_interrupted,
     read_compaction_rules,
 )
-from shoal.cli.console.output import Printer, text_of
+from shoal.cli.console.output import Printer
 from shoal.cli.console.wording import count
 from shoal.cli.errors import CliError, ReplyError
 from shoal.cli.function_libraries import copy_libraries
@@ -43,9 +43,10 @@ from shoal.cli.transfer.direct_import import NEEDED_COMMANDS, DirectImporter, ma
 from shoal.cli.transfer.import_outcome import Outcome
 from shoal.cli.transfer.importer import TARGET_IS_FULL, Importer, Transfer
 from shoal.cli.transfer.journal import Journal
-from shoal.cli.transfer.journal_files import JournalFiles, Names
-from shoal.cli.transfer.key_copier import KeyCopier, Orphans
+from shoal.cli.transfer.journal_files import JournalFiles, find_journals
+from shoal.cli.transfer.key_copier import KeyCopier
 from shoal.cli.transfer.memory_check import MemoryCheck
+from shoal.cli.transfer.orphans import Orphans
 from shoal.cli.transfer.payload_writer import PayloadWriter
 from shoal.cli.transfer.scan import count_matching, scan
 from shoal.cli.transfer.selection import Selection
@@ -61,18 +62,17 @@ class Job:
     source: Dataset
     target: Dataset
     transfers: Sequence[Transfer]
-    selection: Selection
     options: MigrateOptions
     copy: bool
-    overwrite_moved: bool
+    replace: Replace
+    journals: JournalFiles
+    orphans: Orphans
     rules: CompactionRuleCopier
     printer: Printer
 
     @property
-    def replace(self) -> Replace:
-        if self.overwrite_moved:
-            return Replace.ALL
-        return Replace.UNLESS_MOVED if self.options.replace else Replace.NONE
+    def selection(self) -> Selection:
+        return self.journals.selection
 
 
 async def run_import(
@@ -90,6 +90,7 @@ async def run_import(
     copy: bool,
     force: bool,
     overwrite_moved: bool,
+    prune: bool,
 ) -> int:
     """Send each key to the owner of its slot, if that has its database. Returns 1 unless all arrived."""
     async with (
@@ -98,6 +99,7 @@ async def run_import(
     ):
         printer.step(f"Importing data from {source} to {_kind_of(cluster)} {seed}")
         reader = Dataset(origin, "the source", CALL_TIMEOUT + source_timeout_ms / 1000, options.batch_keys)
+        target = Dataset(cluster, "the target", CALL_TIMEOUT + options.timeout_ms / 1000)
         sizes = await reader.count_keys()
         info = await reader.on_any_primary(read_identity)
         await _refuse_same_process(cluster, info)
@@ -106,16 +108,15 @@ async def run_import(
             printer.warning(f"{source} is a replica out of sync, so its keys may be outdated or incomplete.")
         indexed = await _find_indexed_databases(reader) if "shoal_version" in info else [0]
         wanted = _choose_databases(source, sizes, indexed, source_database, target_database)
-        await cluster.require_database(wanted[0].target)
-        transfers = [each for each in wanted if await cluster.has_database(each.target)]
         selection = Selection(tuple(patterns))
-        if patterns:
-            transfers = [
-                each._replace(keys=await count_matching(reader, each.source, selection)) for each in transfers
-            ]
-        target = Dataset(cluster, "the target", CALL_TIMEOUT + options.timeout_ms / 1000)
+        transfers = await _find_possible(wanted, reader, cluster, selection)
+        journals = await find_journals(_journal_folder(printer), reader, target, selection)
+        if source_database is None and target_database is None:
+            transfers += await _find_emptied_databases(target, journals, transfers)
+        replace = Replace.chosen_by(replace=options.replace, overwrite_moved=overwrite_moved)
+        orphans = Orphans(reader, target, prunes=prune)
         rules = CompactionRuleCopier(cluster)
-        job = Job(reader, target, transfers, selection, options, copy, overwrite_moved, rules, printer)
+        job = Job(reader, target, transfers, options, copy, replace, journals, orphans, rules, printer)
         await _select(job, transfers[0])
         await _require_room(job, force=force)
         has_functions = await copy_libraries(reader, cluster, printer, replace=options.replace)
@@ -124,26 +125,52 @@ async def run_import(
             outcome = await _migrate_keys(job, origin.link)
         else:
             outcome = await _import_keys(job)
-        others = (await reader.count_keys()).items()
-    imported = {each.source for each in transfers}
-    sizes = {index: size for index, size in others if index not in imported}
-    outcome.report(printer, str(source), _kind_of(cluster))
-    rules.report(printer)
-    if not outcome.has_seen_keys:
-        warn_of_no_key(str(source), printer, has_pattern=bool(patterns))
-    skipped = {f"db{index}": size for index, size in sizes.items() if source_database is None}
+        sizes = await reader.count_keys()
+    for each in transfers:
+        sizes.pop(each.source, None)
     result = f"Imported {count(outcome.counts.held, 'key')}{indexes.report()}."
+    _report(job, outcome, result, sizes, source_database, target_database)
+    has_definitions = has_functions and not (rules.failures or indexes.has_failed)
+    return 0 if outcome.is_complete and has_definitions else 1
+
+
+def _report(
+    job: Job,
+    outcome: Outcome,
+    result: str,
+    others: Mapping[int, int],
+    source_database: int | None,
+    target_database: int | None,
+) -> None:
+    """Print the problems and the result. `others` has the sizes of the databases that were not imported."""
+    printer = job.printer
+    source = job.source.cluster.seed
+    cluster = job.target.cluster
+    outcome.report(printer, str(source), _kind_of(cluster))
+    job.rules.report(printer)
+    if not outcome.has_seen_keys:
+        warn_of_no_key(str(source), printer, has_pattern=bool(job.selection.patterns))
+    skipped = {f"db{index}": size for index, size in others.items() if source_database is None}
     if skipped:
         limit = _database_limit(cluster) if target_database is None else "the target's URL names one database"
         printer.warning(f"{source} has keys in {', '.join(skipped)}; {limit}: these stay.")
         printer.line(f"{result} Left out {count(sum(skipped.values()), 'key')} of other databases.")
     else:
-        if sizes:
-            printer.line(f"{source} keeps {name_databases(sizes)}, because --from names one database.")
+        if others:
+            printer.line(f"{source} keeps {name_databases(others)}, because --from names one database.")
         print_result(printer, result)
     printer.document(outcome.fields() | {"skipped_keys": sum(skipped.values())})
-    has_definitions = has_functions and not (rules.failures or indexes.has_failed)
-    return 0 if outcome.is_complete and has_definitions else 1
+
+
+async def _find_possible(
+    wanted: Sequence[Transfer], source: Dataset, cluster: Cluster, selection: Selection
+) -> list[Transfer]:
+    """Return the transfers whose databases the target has, with the numbers of their selected keys."""
+    await cluster.require_database(wanted[0].target)
+    transfers = [each for each in wanted if await cluster.has_database(each.target)]
+    if not selection.patterns:
+        return transfers
+    return [each._replace(keys=await count_matching(source, each.source, selection)) for each in transfers]
 
 
 def _kind_of(cluster: Cluster) -> str:
@@ -155,8 +182,19 @@ async def _find_indexed_databases(source: Dataset) -> list[int]:
     return sorted({0}.union(*found.values()))
 
 
+async def _find_emptied_databases(
+    target: Dataset, journals: JournalFiles, transfers: Sequence[Transfer]
+) -> list[Transfer]:
+    """Find the databases that an earlier run has copied, and in which the source has no key left."""
+    try:
+        others = (await target.count_keys()).keys() - {each.source for each in transfers}
+    except ReplyError:  # it refuses INFO
+        return []
+    return [Transfer(index, index, 0) for index in sorted(others) if journals.of(index, index).exists()]
+
+
 async def _require_room(job: Job, *, force: bool) -> None:
-    memory_check = MemoryCheck(job.target.cluster, replace=job.options.replace)
+    memory_check = MemoryCheck(job.target.cluster, replace=job.replace is not Replace.NONE)
     if await memory_check.read_limits():
         for each in job.transfers:
             await job.source.select(each.source)
@@ -234,21 +272,20 @@ async def _import_keys(job: Job) -> Outcome:
     if job.replace is not Replace.NONE or not job.copy:
         for each in job.transfers:
             await _refuse_shared_keyspace(source, target, each)
-    files = await _find_journals(job)
     payloads = PayloadWriter(source, target)
     with (
         open_arrivals(target) as arrivals,
         open_conflicts(target) as conflicts,
-        _open_journals(job, files) as journals,
+        _open_journals(job) as journals,
     ):
         importers = []
-        for each, file, journal in zip(job.transfers, files, journals, strict=True):
+        for each, journal in zip(job.transfers, journals, strict=True):
             copier = KeyCopier(
                 payloads,
                 journal,
                 conflicts,
                 printer,
-                import_id=file.import_id,
+                import_id=job.journals.of(each.source, each.target).import_id,
                 replace=job.replace,
                 moves=not job.copy,
             )
@@ -258,7 +295,7 @@ async def _import_keys(job: Job) -> Outcome:
                 printer.line(f"Resuming the import that {journal.path} records.")
         await arrivals.begin()
         await _copy(job, importers, conflicts)
-        outcome = await _finish(importers, arrivals, printer, copy=job.copy)
+        outcome = await _finish(job, importers, arrivals)
         outcome.unsupported = payloads.unsupported
         await _add_remaining(outcome, job, journals, conflicts)
     return outcome
@@ -267,6 +304,8 @@ async def _import_keys(job: Job) -> Outcome:
 async def _migrate_keys(job: Job, link: Client) -> Outcome:
     """Like `_import_keys`, but the source sends the keys itself."""
     printer = job.printer
+    if job.orphans.prunes:
+        raise CliError(f"--prune needs {NEEDED_COMMANDS}")
     printer.line(f"Using MIGRATE. To carry the keys itself, the tool needs {NEEDED_COMMANDS}.")
     for each in job.transfers:
         _announce(each, printer)
@@ -275,11 +314,10 @@ async def _migrate_keys(job: Job, link: Client) -> Outcome:
     if not copy and await may_evict(job.target.cluster):
         copy = True
         why_kept = f"a move into a cache needs {NEEDED_COMMANDS}."
-    files = await _find_journals(job)
     with (
         open_arrivals(job.target) as arrivals,
         open_conflicts(job.target) as conflicts,
-        _open_journals(job, files) as journals,
+        _open_journals(job) as journals,
         progress_for(printer, "Copying" if copy else "Moving") as progress,
     ):
         importer = DirectImporter(
@@ -293,16 +331,18 @@ async def _migrate_keys(job: Job, link: Client) -> Outcome:
             with printed_if_interrupted(() if copy else found, printer):
                 await importer.send(each.target, job.selection, journal, progress)
                 await job.rules.copy(found, conflicts)
-        outcome = Outcome(await arrivals.count(), why_kept)
+        outcome = Outcome(await arrivals.count(), job.orphans, why_kept)
         await _add_remaining(outcome, job, journals, conflicts)
     return outcome
 
 
 @contextmanager
-def _open_journals(job: Job, files: Sequence[JournalFiles]) -> Iterator[list[Journal]]:
+def _open_journals(job: Job) -> Iterator[list[Journal]]:
     """Open the journals of all databases. An error in the block gets the advice to resume."""
     with ExitStack() as stack:
-        journals = [stack.enter_context(each.open()) for each in files]
+        journals = [
+            stack.enter_context(job.journals.of(each.source, each.target).open()) for each in job.transfers
+        ]
         try:
             yield journals
         except CliError as problem:
@@ -315,7 +355,7 @@ def _advise_repetition(job: Job, journals: Sequence[Journal]) -> str:
     """Advise against overwriting once keys are moved, because the next run may not find the journal."""
     if job.replace is Replace.NONE or not any(journal.moved for journal in journals):
         return "run this again"
-    return f"run this again without {'--overwrite-moved' if job.overwrite_moved else '--replace'}"
+    return f"run this again without {'--overwrite-moved' if job.replace is Replace.ALL else '--replace'}"
 
 
 async def _add_remaining(
@@ -380,24 +420,6 @@ def _journal_folder(printer: Printer) -> Path | None:
     return folder
 
 
-async def _find_journals(job: Job) -> list[JournalFiles]:
-    folder = _journal_folder(job.printer)
-    source = await job.source.retry(partial(_names_of, job.source.cluster))
-    target = await _names_of(job.target.cluster)
-    return [
-        JournalFiles(folder, source, target, (each.source, each.target), job.selection)
-        for each in job.transfers
-    ]
-
-
-async def _names_of(cluster: Cluster) -> Names:
-    if isinstance(cluster, (SingleConnection, StandaloneGroup)):
-        address = str(cluster.seed)
-        info = await read_identity(cluster.connection(address))
-        return Names([info.get("run_id", address)], address)
-    return Names(sorted(entry.id for entry in cluster.view.nodes[0].view))
-
-
 async def _copy(job: Job, importers: Sequence[Importer], conflicts: Conflicts) -> None:
     """Copy the keys and the compaction rules of all databases."""
     with progress_for(job.printer, "Copying" if job.copy else "Moving") as progress:
@@ -423,40 +445,29 @@ async def _read_rules(job: Job) -> list[Rule]:
         return []
 
 
-async def _finish(
-    importers: Sequence[Importer], arrivals: Arrivals, printer: Printer, *, copy: bool
-) -> Outcome:
-    """Count what has arrived, and delete it from the source unless `copy` is set."""
+async def _finish(job: Job, importers: Sequence[Importer], arrivals: Arrivals) -> Outcome:
+    """Count what has arrived, delete it from the source in a move, and deal with the orphans."""
     counts = await arrivals.count()
     why_kept = ""
-    if copy and counts.deleted:  # the count cannot tell deleted keys from those lost in a crash
-        for importer in importers:
+    if job.copy:
+        for importer in importers if counts.deleted else ():  # they may have been lost in a crash
             await importer.check_receivers()
-    if copy:
-        for importer in importers:
-            importer.journal.discard()
     elif counts.missing or counts.evicted:
         why_kept = TARGET_IS_FULL
     else:
-        printer.line("*** Deleting the copied keys from the source")
-        with progress_for(printer, "Deleting") as progress:
+        job.printer.line("*** Deleting the copied keys from the source")
+        with progress_for(job.printer, "Deleting") as progress:
             progress.begin(0, counts.held)
             for importer in importers:
                 await importer.delete_copied(progress)
                 why_kept = why_kept or importer.why_kept
         if await arrivals.is_evicting():
             counts = await arrivals.count()
+    has_moved_keys = any(importer.has_moved_keys for importer in importers)
     for importer in importers:
-        _report_orphans(importer.orphans, printer)
-    return Outcome(counts, why_kept)
-
-
-def _report_orphans(orphans: Orphans, printer: Printer) -> None:
-    if orphans.total:
-        printer.warning(
-            f"The target keeps {count(orphans.total, 'key')} that the source has deleted or renamed "
-            f"since the copy, such as {', '.join(map(text_of, orphans.examples))}."
-        )
+        await importer.select()
+        await job.orphans.settle(importer.journal, has_moved_keys=has_moved_keys)
+    return Outcome(counts, job.orphans, why_kept)
 
 
 def _database_limit(cluster: Cluster) -> str:

@@ -41,6 +41,7 @@ class Import(Command):
     examples = (
         "  shoal import 7000 --from OLD:6379             moves every database that the target also has\n"
         "  shoal import 7000 --from OLD:6379 --copy      leaves the keys there as well\n"
+        "  shoal import 7000 --from OLD:6379 --copy --prune     later: sends only changes and deletions\n"
         "  shoal import 7000 --from STAGING:7000 --copy --match 'user:*'    copies a part of a cluster\n"
         "  shoal import 7000 --from redis://OLD/2        moves only database 2\n"
         "  shoal import redis://NEW/1 --from redis://OLD/0      moves only database 0, into database 1\n"
@@ -62,6 +63,9 @@ class Import(Command):
             help="the server or any node with the keys; a number in a URL means only that database",
         )
         add_option(parser, "copy", action="store_true", help="keep the keys on the source server")
+        parser.add_argument(
+            "--prune", action="store_true", help="delete earlier copies whose keys have gone from the source"
+        )
         parser.add_argument(
             "--overwrite-moved",
             action="store_true",

@@ -63,11 +63,27 @@ class Comparison:
 
     async def find_doubtful(self, batch: Batch) -> list[bytes]:
         """Return the keys of a batch from A whose payload or expiry is not the same on B. Uses only B."""
+        theirs = await self.read_counterparts(batch)
+        return [
+            key
+            for key, payload in batch.payloads.items()
+            if (other := theirs.get(key, b"")) is not payload
+            and other[:-FOOTER_BYTES] != payload[:-FOOTER_BYTES]
+        ]
+
+    async def read_counterparts(self, batch: Batch) -> dict[bytes, bytes]:
+        """Return B's payloads for a batch from A, except for keys that are large or have another expiry.
+
+        A plain string is compared at once. It gets A's payload if it is equal, and is left out otherwise.
+        """
         strings = plain_strings(batch.payloads)
         doubtful = await self._find_doubtful_strings(strings, batch.expiries) if strings else []
-        if len(strings) < len(batch):
-            doubtful += await self._find_doubtful_payloads(batch.without(strings))
-        return doubtful
+        for key in doubtful:
+            del strings[key]
+        found = {key: batch.payloads[key] for key in strings}
+        if len(strings) + len(doubtful) < len(batch):
+            found |= await self._read_payloads(batch.without([*strings, *doubtful]))
+        return found
 
     async def _find_doubtful_strings(
         self, strings: dict[bytes, bytes], expiries: dict[bytes, int]
@@ -96,25 +112,18 @@ class Comparison:
                 doubtful.append(key)
         return doubtful
 
-    async def _find_doubtful_payloads(self, batch: Batch) -> list[bytes]:
-        groups = await self._b.split(batch.keys)
-        doubtful = set(groups.large)
-        for keys in groups.small:
+    async def _read_payloads(self, batch: Batch) -> dict[bytes, bytes]:
+        found: dict[bytes, bytes] = {}
+        for keys in (await self._b.split(batch.keys)).small:
             try:
                 other = await self._b.dump(keys)
             except UnreadableError:  # the user may still read values with other commands
-                return batch.keys
-            ours, theirs = batch.payloads, other.payloads
-            doubtful.update(
-                key for key in keys if ours[key][:-FOOTER_BYTES] != theirs.get(key, b"")[:-FOOTER_BYTES]
-            )
-            if batch.expiries != other.expiries:
-                doubtful.update(
-                    key
-                    for key in keys
-                    if not self._is_same_expiry(batch.expiries.get(key, 0), other.expiries.get(key, 0))
-                )
-        return sorted(doubtful)
+                return {}
+            found |= other.payloads
+            for key in other.payloads if batch.expiries != other.expiries else ():
+                if not self._is_same_expiry(batch.expiries.get(key, 0), other.expiries.get(key, 0)):
+                    del found[key]
+        return found
 
     async def compare_keys(self, keys: Sequence[bytes]) -> dict[bytes, Difference]:
         """Read keys on both sides, and return the differences. A key that neither has is none."""

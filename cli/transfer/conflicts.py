@@ -23,6 +23,12 @@ class Replace(Enum):
     UNLESS_MOVED = auto()
     ALL = auto()
 
+    @classmethod
+    def chosen_by(cls, *, replace: bool, overwrite_moved: bool) -> Replace:
+        if overwrite_moved:
+            return cls.ALL
+        return cls.UNLESS_MOVED if replace else cls.NONE
+
 
 class ConflictSummary(NamedTuple):
     total: int

@@ -12,6 +12,7 @@ from shoal.cli.console.output import Json, Printer
 from shoal.cli.console.wording import count
 from shoal.cli.transfer.arrivals import ArrivalCounts
 from shoal.cli.transfer.conflicts import ConflictSummary
+from shoal.cli.transfer.orphans import Orphans
 from shoal.cli.transfer.payload_writer import Unsupported
 
 _RECREATED_NAMED = 3
@@ -21,6 +22,7 @@ _NONE = ConflictSummary(0, [])
 @dataclass(slots=True)
 class Outcome:
     counts: ArrivalCounts
+    orphans: Orphans
     why_kept: str = ""
     """Why the source keeps keys that were to be moved, and have not changed."""
     unsupported: Unsupported = field(default_factory=Unsupported)
@@ -37,11 +39,11 @@ class Outcome:
 
     @property
     def is_complete(self) -> bool:
-        return not (self._left_out or self.counts.missing)
+        return not (self._left_out or self.counts.missing or self.orphans.is_failure)
 
     @property
     def has_seen_keys(self) -> bool:
-        return bool(self.counts.sent or self._left_out or self.left)
+        return bool(self.counts.sent or self._left_out or self.left or self.orphans.total)
 
     @property
     def _left_out(self) -> int:
@@ -53,6 +55,7 @@ class Outcome:
 
     def report(self, printer: Printer, source: str, target_kind: str) -> None:
         """Print what has not arrived, or has not left."""
+        self.orphans.report(printer)
         self._report_conflicts(printer, target_kind)
         self.unsupported.report(printer)
         self.counts.report(printer, self.again)
@@ -92,5 +95,6 @@ class Outcome:
             "recreated": self.recreated.names,
             "written_meanwhile": self._written_meanwhile,
             **self.counts.fields(),
+            **self.orphans.fields(),
             **self.unsupported.fields(),
         }

@@ -16,9 +16,11 @@ from shoal.cli.errors import CliError, ReplyError
 from shoal.cli.migration.progress import ProgressDisplay
 from shoal.cli.tasks import with_grace_period
 from shoal.cli.transfer.arrivals import Arrivals
+from shoal.cli.transfer.change_filter import open_change_filter
 from shoal.cli.transfer.dataset import Dataset
 from shoal.cli.transfer.journal import Entry, Journal
-from shoal.cli.transfer.key_copier import GRACE_SECONDS, KeyCopier
+from shoal.cli.transfer.key_copier import GRACE_SECONDS, ChangeFinder, KeyCopier
+from shoal.cli.transfer.lineage import Lineage
 from shoal.cli.transfer.pipeline import run_pipeline
 from shoal.cli.transfer.scan import scan
 from shoal.cli.transfer.selection import Selection
@@ -60,7 +62,7 @@ class Importer:
         self._target = target
         self._copier = copier
         self._arrivals = arrivals
-        self.orphans = copier.orphans
+        self.has_moved_keys = False
         self.linked: list[list[bytes]] = []
         """Groups of time series that compaction rules link. Deleting one key changes the others."""
         self.why_kept = ""
@@ -73,8 +75,21 @@ class Importer:
     async def send(self, selection: Selection, progress: ProgressDisplay) -> None:
         """Copy every key of the selection."""
         await self.select()
-        async with scan(self._source, selection) as key_lists:
-            await run_pipeline(self._source, key_lists, self._copier, progress)
+        self.journal.begin_run(await Lineage.read(self._source))
+        if self.journal.has_earlier_runs:
+            await self._send_changes(selection, progress)
+        else:
+            async with scan(self._source, selection) as key_lists:
+                await run_pipeline(self._source, key_lists, self._copier, progress)
+
+    async def _send_changes(self, selection: Selection, progress: ProgressDisplay) -> None:
+        with open_change_filter() as changes:
+            finder = ChangeFinder(self._copier, self._source, self._target, changes)
+            async with scan(self._source, selection) as key_lists:
+                await run_pipeline(self._source, key_lists, finder, progress)
+            self.journal.renew_unchanged(changes, self._target.incarnations.values())
+            for keys in changes.changed_keys():
+                await self._copier.copy_again(keys)
         for entries in self.journal.batches_of_earlier_runs():  # to notice those that are gone
             await self._copier.copy_again(selection.matching([entry.key for entry in entries]))
 
@@ -170,5 +185,6 @@ class Importer:
             self.journal.put(unchanged)
             return []
         self.journal.put(changed)
+        self.has_moved_keys |= len(changed) < len(entries)
         progress.keys(len(entries) - len(changed))
         return changed

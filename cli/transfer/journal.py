@@ -1,10 +1,11 @@
-"""Record on disk what an import has copied, so that it can resume, and its memory does not grow.
+"""Record on disk what an import has copied, so that it can be repeated, and its memory does not grow.
 
-A journal has the names and fingerprints of keys, but no values. If it is lost, a key that differs
-between the two servers counts as a conflict.
+A journal has the names and fingerprints of keys, but no values. If it is lost, a key that differs between the
+two servers counts as a conflict.
 
 Entries are appended to a log, one record for a whole batch. Indexing a key costs more than copying it, so the
-log is merged into the table of keys only for a lookup. A copy of new keys never needs one.
+log is merged into the table of keys only for a lookup. A copy of new keys never needs one, and a repetition
+merges only the keys that may have changed.
 """
 
 from __future__ import annotations
@@ -16,6 +17,8 @@ from itertools import compress, repeat
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from shoal.cli.transfer.change_filter import ChangeFilter
+from shoal.cli.transfer.lineage import Lineage
 from shoal.cli.transfer.moved_keys import MovedKeys
 from shoal.cli.values.fingerprints import Fingerprint
 
@@ -35,11 +38,25 @@ CREATE TABLE IF NOT EXISTS copies (
 );
 CREATE TABLE IF NOT EXISTS records (record BLOB, run);
 """
-_PUT = """
-INSERT INTO copies VALUES (?, ?, ?, ?, ?, ?, ?, ?) ON CONFLICT (key) DO UPDATE SET
+# Release 0.6 did not tell adopted keys from overwritten ones. As adopted ones, they are never deleted.
+_UPGRADE = """
+BEGIN;
+ALTER TABLE copies ADD COLUMN is_adopted;
+ALTER TABLE copies ADD COLUMN missed_in_run DEFAULT 0;
+UPDATE copies SET is_adopted = NOT is_created;
+CREATE TABLE runs (run INTEGER PRIMARY KEY, lineage);
+PRAGMA user_version = 1;
+COMMIT;
+"""
+_COLUMNS = (
+    "key, source_digest, source_expiry, target_digest, target_expiry, term, is_created, is_adopted, run"
+)
+_PUT = f"""
+INSERT INTO copies ({_COLUMNS}) VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?) ON CONFLICT (key) DO UPDATE SET
     source_digest = excluded.source_digest, source_expiry = excluded.source_expiry,
     target_digest = excluded.target_digest, target_expiry = excluded.target_expiry,
-    term = excluded.term, is_created = excluded.is_created, run = excluded.run
+    term = excluded.term, is_created = excluded.is_created, is_adopted = excluded.is_adopted,
+    run = excluded.run, missed_in_run = 0
 """
 
 
@@ -53,6 +70,10 @@ class Entry(NamedTuple):
     """The run ID and replication ID of the primary that confirmed the write. Empty while it is under way."""
     is_created: bool = False
     """Whether the target lacked the key. If so, any other value there is newer than the copy."""
+    is_adopted: bool = False
+    """Whether the target's value was found equal to the source's, and no import wrote it."""
+    run: int = 0
+    """The last run that found the key on the source. The journal sets it."""
 
 
 class Record(NamedTuple):
@@ -65,6 +86,7 @@ class Record(NamedTuple):
     target_expiries: list[int]
     incarnations: list[str]
     are_created: list[bool]
+    are_adopted: list[bool]
 
     @classmethod
     def of(cls, *entries: Entry) -> Record:
@@ -76,7 +98,12 @@ class Record(NamedTuple):
             [each.target.expiry_ms for each in entries],
             [each.incarnation for each in entries],
             [each.is_created for each in entries],
+            [each.is_adopted for each in entries],
         )
+
+    def only(self, chosen: Sequence[bool]) -> Record:
+        columns: Iterable[list[Any]] = self
+        return Record(*(list(compress(column, chosen)) for column in columns))
 
 
 class Journal:
@@ -88,18 +115,84 @@ class Journal:
         """A key stays in it until a write or a comparison confirms that both sides have one value."""
         self.path = path
         database.executescript(_SCHEMA)
-        self._is_discarded = False
+        if database.execute("PRAGMA user_version").fetchone() == (0,):
+            database.executescript(_UPGRADE)
+        last_runs = [self._value(f"SELECT max(run) FROM {table}") for table in ("copies", "records", "runs")]
+        self._run = max(filter(None, last_runs), default=0) + 1
+        self.has_earlier_runs = not self.is_empty
         self._logged_incarnations: set[str] = set()
-        self._merge_log()
-        (last_run,) = database.execute("SELECT max(run) FROM copies").fetchone()
-        self._run = (last_run or 0) + 1
+        self._changes: ChangeFilter | None = None
+        self._unchanged_until = 0
+        """The records up to this row have no key that may differ, according to `_changes`."""
+        self._unchanged_incarnations: set[str] = set()
 
     @property
     def is_empty(self) -> bool:
-        return self._is_discarded or not (self._has_rows("copies") or self._has_rows("records"))
+        return not (self._has_rows("copies") or self._has_rows("records"))
 
     def _has_rows(self, table: str) -> bool:
         return self._database.execute(f"SELECT 1 FROM {table} LIMIT 1").fetchone() is not None
+
+    def _value(self, query: str, *parameters: object) -> Any:
+        row = self._database.execute(query, parameters).fetchone()
+        return row and row[0]
+
+    # --- runs ------------------------------------------------------------------------------------------
+
+    def begin_run(self, source: Lineage) -> None:
+        with self._database:
+            self._database.execute("INSERT INTO runs VALUES (?, ?)", (self._run, source.encode()))
+
+    def lineage_of(self, run: int) -> Lineage | None:
+        """Return the source's processes at the start of a run, unless a release before 0.7 made it."""
+        text = self._value("SELECT lineage FROM runs WHERE run = ?", run)
+        return Lineage.decode(text) if text else None
+
+    def renew_unchanged(self, changes: ChangeFilter, incarnations: Collection[str]) -> None:
+        """Count the earlier entries that match the scanned keys for this run, and index all others.
+
+        An entry matches only if one of these primaries confirmed it.
+        """
+        for record in self._earlier_records():
+            is_current = map(set(incarnations).__contains__, record.incarnations)
+            targets = [
+                digest * current for digest, current in zip(record.target_digests, is_current, strict=True)
+            ]
+            changes.subtract_recorded(record.keys, record.source_digests, targets)
+        for entries in self._read_table("1"):
+            keys = [entry.key for entry in entries]
+            rows = [
+                (self._run, key)
+                for key, differs in zip(keys, changes.may_differ(keys), strict=True)
+                if not differs
+            ]
+            with self._database:
+                self._database.executemany("UPDATE copies SET run = ?, missed_in_run = 0 WHERE key = ?", rows)
+        for position, record, run in self._read_log():
+            self._index_changed(position, record, run, changes.may_differ(record.keys))
+        self._unchanged_incarnations = {*incarnations, *self._logged_incarnations}
+        self._logged_incarnations.clear()
+        self._changes = changes
+        self._unchanged_until = self._value("SELECT max(rowid) FROM records") or 0
+
+    def _earlier_records(self) -> Iterator[Record]:
+        for entries in self._read_table("1"):
+            yield Record.of(*entries)
+        for _, record, run in self._read_log():
+            if run < self._run:
+                yield record
+
+    def _index_changed(self, position: int, record: Record, run: int, differs: Sequence[bool]) -> None:
+        unchanged = record.only([not each for each in differs])
+        with self._database:
+            self._index(record.only(differs), run)
+            if unchanged.keys:
+                query = "UPDATE records SET record = ?, run = ? WHERE rowid = ?"
+                self._database.execute(query, (_encode(unchanged), self._run, position))
+            else:
+                self._database.execute("DELETE FROM records WHERE rowid = ?", (position,))
+
+    # --- writing ---------------------------------------------------------------------------------------
 
     def put(self, entries: Iterable[Entry]) -> None:
         record = Record.of(*entries)
@@ -119,87 +212,130 @@ class Journal:
             self._append(written)
         self._note(written)
 
+    def _append(self, record: Record) -> None:
+        if record.keys:
+            self._expect(record.keys)
+            self._database.execute("INSERT INTO records VALUES (?, ?)", (_encode(record), self._run))
+
     def _note(self, record: Record) -> None:
         self._logged_incarnations.update(record.incarnations)
         self.moved.discard(compress(record.keys, record.incarnations))
 
-    def _append(self, record: Record) -> None:
-        if record.keys:
-            encoded = marshal.dumps(tuple(record), _MARSHAL_VERSION)
-            self._database.execute("INSERT INTO records VALUES (?, ?)", (encoded, self._run))
+    def remove(self, keys: Iterable[bytes]) -> None:
+        self._change_rows("DELETE FROM copies", list(keys))
+
+    def mark_missing(self, keys: Iterable[bytes]) -> None:
+        """Note that these keys have gone from the source. Their entries stay, because their copies do."""
+        self._change_rows(f"UPDATE copies SET missed_in_run = {self._run}", list(keys))
+
+    def _change_rows(self, statement: str, keys: Sequence[bytes]) -> None:
+        if keys:
+            self._expect(keys)
+            self._merge_log()
+            with self._database:
+                self._database.executemany(f"{statement} WHERE key = ?", zip(keys))
+
+    # --- the log ---------------------------------------------------------------------------------------
+
+    def _expect(self, keys: Sequence[bytes]) -> None:
+        """Have the next merge include the unchanged records, if they may have any of these keys."""
+        if self._changes and not all(self._changes.may_differ(keys)):
+            self._include_unchanged()
+
+    def _include_unchanged(self) -> None:
+        self._changes = None
+        self._unchanged_until = 0
+        self._logged_incarnations |= self._unchanged_incarnations
+        self._unchanged_incarnations.clear()
 
     def _merge_log(self) -> None:
-        query = "SELECT rowid, record, run FROM records ORDER BY rowid LIMIT 1"
-        while row := self._database.execute(query).fetchone():
-            position, encoded, run = row
+        for position, record, run in self._read_log(after=self._unchanged_until):
             with self._database:
-                self._database.executemany(_PUT, zip(*_decode(encoded), repeat(run), strict=False))
+                self._index(record, run)
                 self._database.execute("DELETE FROM records WHERE rowid = ?", (position,))
         self._logged_incarnations.clear()
 
+    def _read_log(self, after: int = 0) -> Iterator[tuple[int, Record, int]]:
+        query = "SELECT rowid, record, run FROM records WHERE rowid > ? ORDER BY rowid LIMIT 1"
+        while row := self._database.execute(query, (after,)).fetchone():
+            after, encoded, run = row
+            yield after, _decode(encoded), run
+
+    def _index(self, record: Record, run: int) -> None:
+        self._database.executemany(_PUT, zip(*record, repeat(run), strict=False))
+
+    # --- reading ---------------------------------------------------------------------------------------
+
     def expiries(self) -> Iterator[dict[bytes, int]]:
         """Iterate over this run's keys, with their expiries on the source. The caller must change nothing."""
-        if self._has_rows("copies"):
-            for entries in self.batches():
+        if self._has_rows("copies"):  # otherwise no key came twice, because it would have been looked up
+            for entries in self._select("run = ? AND NOT missed_in_run", self._run):
                 yield {entry.key: entry.source.expiry_ms for entry in entries}
-        else:  # a key that came twice would have been looked up
-            for (encoded,) in self._database.execute("SELECT record FROM records"):
-                record = _decode(encoded)
-                yield dict(zip(record.keys, record.source_expiries, strict=True))
+        for _, record, _ in self._read_log():
+            yield dict(zip(record.keys, record.source_expiries, strict=True))
 
     def find(self, keys: Sequence[bytes]) -> dict[bytes, Entry]:
         if keys:
+            self._expect(keys)
             self._merge_log()
         found: dict[bytes, Entry] = {}
         for start in range(0, len(keys), _ROWS_AT_ONCE):
             some = keys[start : start + _ROWS_AT_ONCE]
-            rows = self._database.execute(f"SELECT * FROM copies WHERE key IN ({_placeholders(some)})", some)
-            found |= {row[0]: _entry(row) for row in rows}
+            query = f"SELECT {_COLUMNS} FROM copies WHERE key IN ({_placeholders(some)})"
+            found |= {row[0]: _entry(row) for row in self._database.execute(query, some)}
         return found
 
     def batches(self, *, except_incarnations: Collection[str] = ()) -> Iterator[list[Entry]]:
-        """Iterate over the entries that this run has put so far, except those confirmed by these primaries.
+        """Iterate over the keys that this run has found so far, except those confirmed by these primaries.
 
         The caller may change entries meanwhile.
         """
+        if not self._unchanged_incarnations.issubset(except_incarnations):
+            self._include_unchanged()
         if not self._has_rows("copies") and self._logged_incarnations.issubset(except_incarnations):
             return iter(())
-        condition = f"run = ? AND term NOT IN ({_placeholders(except_incarnations)})"
+        condition = f"run = ? AND NOT missed_in_run AND term NOT IN ({_placeholders(except_incarnations)})"
         return self._select(condition, self._run, *except_incarnations)
 
     def batches_of_earlier_runs(self) -> Iterator[list[Entry]]:
-        """Like `batches`, for the entries that this run has not put again."""
-        return self._select("run < ?", self._run) if self._run > 1 else iter(())
+        """Like `batches`, for the entries that this run has neither renewed nor found missing."""
+        return self._select("run < ? AND missed_in_run < ?", self._run, self._run)
+
+    def batches_of_missing(self) -> Iterator[list[Entry]]:
+        """Like `batches`, for the keys that this run has found missing on the source."""
+        if not self._has_rows("copies"):
+            return iter(())
+        return self._select("missed_in_run = ?", self._run)
 
     def _select(self, condition: str, *parameters: object) -> Iterator[list[Entry]]:
         self._merge_log()
-        (last,) = self._database.execute("SELECT max(rowid) FROM copies").fetchone()
+        for entries in self._read_table(condition, *parameters):
+            yield entries
+            self._merge_log()
+
+    def _read_table(self, condition: str, *parameters: object) -> Iterator[list[Entry]]:
+        last = self._value("SELECT max(rowid) FROM copies")
         query = (
-            f"SELECT *, rowid FROM copies WHERE rowid > ? AND rowid <= ? "
+            f"SELECT {_COLUMNS}, rowid FROM copies WHERE rowid > ? AND rowid <= ? "
             f"AND {condition} ORDER BY rowid LIMIT {_ROWS_AT_ONCE}"
         )
         position = 0
         while rows := self._database.execute(query, (position, last, *parameters)).fetchall():
             position = rows[-1][-1]
             yield list(map(_entry, rows))
-            self._merge_log()
 
-    def remove(self, keys: Iterable[bytes]) -> None:
-        if not (rows := list(zip(keys))):
-            return
-        self._merge_log()
-        with self._database:
-            self._database.executemany("DELETE FROM copies WHERE key = ?", rows)
 
-    def discard(self) -> None:
-        """Have the file deleted when the journal is closed."""
-        self._is_discarded = True
+def _encode(record: Record) -> bytes:
+    return marshal.dumps(tuple(record), _MARSHAL_VERSION)
 
 
 def _decode(encoded: bytes) -> Record:
     try:
-        return Record(*marshal.loads(encoded))
-    except (EOFError, TypeError, ValueError) as problem:
+        columns = marshal.loads(encoded)
+        if len(columns) < len(Record._fields):  # of release 0.6: see _UPGRADE
+            columns += ([not is_created for is_created in columns[-1]],)
+        return Record(*columns)
+    except (EOFError, IndexError, TypeError, ValueError) as problem:
         raise sqlite3.DatabaseError("a record of its log is damaged") from problem
 
 
@@ -208,4 +344,5 @@ def _placeholders(parameters: Collection[object]) -> str:
 
 
 def _entry(row: Sequence[Any]) -> Entry:
-    return Entry(row[0], Fingerprint(row[1], row[2]), Fingerprint(row[3], row[4]), row[5], bool(row[6]))
+    source, target = Fingerprint(row[1], row[2]), Fingerprint(row[3], row[4])
+    return Entry(row[0], source, target, row[5], bool(row[6]), bool(row[7]), row[8])

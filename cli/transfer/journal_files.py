@@ -12,16 +12,19 @@ from __future__ import annotations
 import sqlite3
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from hashlib import sha256
 from itertools import product
 from pathlib import Path
 from typing import NamedTuple
 
 from shoal.cli.errors import CliError
+from shoal.cli.topology.standalone import SingleConnection, StandaloneGroup
 from shoal.cli.transfer.journal import Journal
 from shoal.cli.transfer.moved_keys import MovedKeys
+from shoal.cli.transfer.router import Router
 from shoal.cli.transfer.selection import ALL_KEYS, Selection
+from shoal.cli.transfer.sources import read_identity
 
 _LOCK_SECONDS = 60
 """How long to wait while another import writes its moved keys."""
@@ -50,12 +53,19 @@ class JournalFiles:
     folder: Path | None
     source: Names
     target: Names
-    databases: tuple[int, int]
     selection: Selection
+    databases: tuple[int, int] = (0, 0)
+
+    def of(self, source_database: int, target_database: int) -> JournalFiles:
+        return replace(self, databases=(source_database, target_database))
 
     @property
     def import_id(self) -> str:
         return self._import_id(self.source.ids[0], self.selection)
+
+    def exists(self) -> bool:
+        """Whether an earlier run has left entries."""
+        return self.folder is not None and self._find_shared(self.folder).exists()
 
     @contextmanager
     def open(self) -> Iterator[Journal]:
@@ -71,10 +81,9 @@ class JournalFiles:
         for alias in self._preferred_paths(self.folder):
             if alias != shared:
                 alias.with_suffix(".alias").write_text(shared.stem)
-        by_id = _first_existing(self._paths(self.folder, self.source.ids, self.target.ids))
         with (
             _open_moved(shared.with_suffix(".moved")) as moved,
-            self._open_entries(self.folder, by_id, moved) as journal,
+            self._open_entries(self.folder, shared, moved) as journal,
         ):
             yield journal
 
@@ -112,6 +121,21 @@ class JournalFiles:
     def _import_id(self, source: str, selection: Selection) -> str:
         patterns = sorted(pattern.hex() for pattern in selection.patterns)
         return "/".join([source, *map(str, self.databases), *patterns])
+
+
+async def find_journals(
+    folder: Path | None, source: Router, target: Router, selection: Selection
+) -> JournalFiles:
+    return JournalFiles(folder, await _read_names(source), await _read_names(target), selection)
+
+
+async def _read_names(side: Router) -> Names:
+    cluster = side.cluster
+    if isinstance(cluster, (SingleConnection, StandaloneGroup)):
+        address = str(cluster.seed)
+        info = await side.retry(lambda: read_identity(cluster.connection(address)))
+        return Names([info.get("run_id", address)], address)
+    return Names(sorted(entry.id for entry in cluster.view.nodes[0].view))
 
 
 def _first_existing(paths: Sequence[Path]) -> Path:

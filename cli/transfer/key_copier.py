@@ -6,7 +6,8 @@ For such a key, the first rule that applies decides:
 2. With `--replace`, the key is overwritten, unless it is recreated (see moved_keys.py), or a move finds that
    only the target has changed it.
 3. The values are equal.
-4. The target still has an earlier copy of ours, which is updated unless the key is recreated.
+4. The target still has an earlier copy of ours, which is updated, unless the key is recreated or the
+   source may have lost data since (see lineage.py).
 5. Otherwise, the key is a conflict, and both sides keep their values.
 
 A value that has changed on the target need not derive from our copy: the target may have been flushed
@@ -16,7 +17,6 @@ between two runs. So it never makes the source's value obsolete.
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
 from functools import partial
 from hashlib import sha256
 
@@ -26,41 +26,27 @@ from shoal.cli.migration.conflicts import hash_tag
 from shoal.cli.network.asking import KeyClient
 from shoal.cli.network.client import Command
 from shoal.cli.tasks import with_grace_period
+from shoal.cli.transfer.change_filter import ChangeFilter
 from shoal.cli.transfer.comparison import Comparison, Kind
 from shoal.cli.transfer.conflicts import Conflicts, Replace
-from shoal.cli.transfer.dataset import Batch, Value
+from shoal.cli.transfer.copy_digests import copy_digest, may_be_hyperloglog
+from shoal.cli.transfer.dataset import Batch, Dataset, Value
 from shoal.cli.transfer.journal import Entry, Journal
-from shoal.cli.transfer.key_writer import KeyWriter, read_fingerprint
+from shoal.cli.transfer.key_writer import KeyWriter, find_copies, read_in_chunks
 from shoal.cli.transfer.large_values import stage
+from shoal.cli.transfer.lineage import Lineage
 from shoal.cli.transfer.payload_writer import PayloadWriter
 from shoal.cli.transfer.request_limits import RequestTooLargeError
 from shoal.cli.values.chunks import CHUNKED_TYPES, ORDERED_TYPES, ChunkReader
 from shoal.cli.values.fingerprints import UNKNOWN, Fingerprint, payload_digest
 
 _STAGING_ATTEMPTS = 3
-_ORPHANS_NAMED = 10
 GRACE_SECONDS = 3.0
 """After Ctrl-C, a batch gets this long to arrive and be recorded."""
 
 
 class _NeedsDumpError(CliError):
     """A large value cannot be copied in chunks. The text says why."""
-
-
-@dataclass(slots=True)
-class Orphans:
-    """The keys that have vanished from the source since their copy, other than by expiring.
-
-    They stay on the target, because they may be the only copies, as after an eviction or another import.
-    """
-
-    total: int = 0
-    examples: list[bytes] = field(default_factory=list)
-
-    def add(self, key: bytes) -> None:
-        self.total += 1
-        if len(self.examples) < _ORPHANS_NAMED:
-            self.examples.append(key)
 
 
 class KeyCopier:
@@ -92,7 +78,9 @@ class KeyCopier:
         self._writer = KeyWriter(payloads, journal)
         self._comparison = Comparison(self._source, self._target)
         self._conflicts = conflicts
-        self.orphans = Orphans()
+        self._lineage: tuple[dict[str, str], Lineage] | None = None
+        """That of the source, and its primaries' incarnations when it was read."""
+        self._has_warned_of_restart = False
 
     async def send(self, batch: Batch) -> Batch:
         """Create the keys that the target lacks, and return the others."""
@@ -104,7 +92,8 @@ class KeyCopier:
 
     async def copy_again(self, keys: Sequence[bytes]) -> None:
         """Copy keys of the journal, which may have changed or gone on either side."""
-        groups = await self._source.split(keys)
+        conflicts = set(self._conflicts.among(keys))
+        groups = await self._source.split([key for key in keys if key not in conflicts])
         for group in groups.small:
             batch = await self._source.dump(group)
             await with_grace_period(GRACE_SECONDS, partial(self._copy_batch, group, batch))
@@ -147,8 +136,8 @@ class KeyCopier:
             (replaced if self._replace and value.key not in moved else doubtful).append(value)
         overwritten = await self._writer.write(Batch.of(replaced), replace=True, is_created=False)
         self._journal.remove(created.unsupported + overwritten.unsupported)
-        for value in await self._adopt_equal(doubtful, entries):
-            await self._update(value, entries.get(value.key))
+        trusted = await self._find_trusted(entries)
+        await self._update(await self._adopt_equal(doubtful, trusted), trusted)
 
     def _find_moved(self, keys: Sequence[bytes]) -> set[bytes]:
         """Return the keys that must not be overwritten, because the target has the only copy of a move."""
@@ -159,25 +148,36 @@ class KeyCopier:
         return {key for key, reply in exists.items() if reply == 1}
 
     def _forget(self, gone: set[bytes], copies: Mapping[bytes, Entry]) -> None:
-        """Drop the keys that have left the source from the journal, and note those that the target keeps."""
+        """Drop the keys that have left the source from the journal, but mark those that the target keeps."""
         now_ms = self._source.clock.now_ms() + self._source.clock.tolerance_ms
-        for key in sorted(gone & copies.keys()):
-            has_expired = 0 < copies[key].source.expiry_ms <= now_ms
-            if not has_expired:
-                self.orphans.add(key)
-        self._journal.remove(gone)
+        orphans = {key for key in gone & copies.keys() if not 0 < copies[key].source.expiry_ms <= now_ms}
+        self._journal.mark_missing(orphans)
+        self._journal.remove(gone - orphans)
 
     async def _find_intact(self, values: Sequence[Value], entries: Mapping[bytes, Entry]) -> set[bytes]:
-        """Return the keys that have arrived, and whose values have since changed on neither side."""
-        requests: dict[bytes, list[Command]] = {}
-        for value in values:
-            if value.key in entries and self._has_arrived(value, entries[value.key]):
-                requests[value.key] = [(b"DUMP", value.key)]
-        return {
-            key
-            for key, (payload,) in (await self._target.call(requests)).items()
-            if isinstance(payload, bytes) and payload_digest(payload) == entries[key].target.digest
-        }
+        """Return the keys that have arrived, and have since changed on neither side."""
+        arrived = [
+            entry
+            for value in values
+            if (entry := entries.get(value.key)) and self._has_arrived(value, entry)
+            if not (entry.is_adopted and entry.source.expiry_ms)  # it may have kept its own expiry
+        ]
+        return set(await find_copies(self._target, arrived))
+
+    async def _find_trusted(self, entries: Mapping[bytes, Entry]) -> dict[bytes, Entry]:
+        """Return the entries whose copies the source's present values derive from."""
+        if not entries:
+            return {}
+        if self._lineage is None or self._lineage[0] != self._source.incarnations:
+            self._lineage = self._source.incarnations, await Lineage.read(self._source)
+        lineages = {run: self._journal.lineage_of(run) for run in {entry.run for entry in entries.values()}}
+        broken = {run for run, then in lineages.items() if then and not self._lineage[1].successors(then)}
+        if broken and not self._has_warned_of_restart:
+            self._has_warned_of_restart = True
+            self._printer.warning(
+                "The source may have lost data since the last copy, as in a restart, so no key is updated."
+            )
+        return {key: entry for key, entry in entries.items() if entry.run not in broken}
 
     def _has_arrived(self, value: Value, entry: Entry) -> bool:
         """Whether this very value was confirmed by a primary that has not restarted or failed over since."""
@@ -199,7 +199,8 @@ class KeyCopier:
         differences = await self._comparison.compare_keys(doubtful)
         # A key that has just vanished on one side is left unconfirmed, so that it is tried again.
         vanished = {key for key, each in differences.items() if each.kind in (Kind.ONLY_IN_A, Kind.ONLY_IN_B)}
-        self._journal.put(Entry(key, UNKNOWN, UNKNOWN) for key in sorted(vanished))
+        unconfirmed = (entries.get(key, Entry(key, UNKNOWN, UNKNOWN)) for key in sorted(vanished))
+        self._journal.put(entry._replace(incarnation="") for entry in unconfirmed)
         equal = {value.key: value for value in values if value.key not in differences}
         await self._copy_expiries(list(equal.values()), entries)
         # The doubtful keys were read again. If one has changed, we do not know what the comparison saw.
@@ -209,7 +210,7 @@ class KeyCopier:
             value = equal[key]
             if current.payloads.get(key) != value.payload:
                 equal[key] = value._replace(fingerprint=value.fingerprint._replace(digest=UNKNOWN.digest))
-        await self._writer.adopt(list(equal.values()), incarnations)
+        await self._writer.adopt(list(equal.values()), incarnations, entries)
         return [value for value in values if value.key not in equal and value.key not in vanished]
 
     async def _copy_expiries(self, equal: Sequence[Value], entries: Mapping[bytes, Entry]) -> None:
@@ -221,8 +222,9 @@ class KeyCopier:
             if entry is None:
                 is_due = self._moves
             else:
-                is_due = not (
-                    entry.is_created and self._source.clock.is_same_expiry(entry.source.expiry_ms, expiry_ms)
+                may_lack_it = not entry.is_created and (self._moves or not entry.incarnation)
+                is_due = may_lack_it or not self._source.clock.is_same_expiry(
+                    entry.source.expiry_ms, expiry_ms
                 )
             if expiry_ms and is_due:
                 requests[value.key] = [("PEXPIRE", value.key, self._source.clock.ttl_ms(expiry_ms))]
@@ -230,11 +232,14 @@ class KeyCopier:
             if isinstance(reply, ReplyError):
                 raise ReplyError(f"{reply} (setting the expiry of {text_of(key)} on the target)")
 
-    async def _update(self, value: Value, entry: Entry | None) -> None:
-        """Update our earlier copy, or else record a conflict."""
-        if entry is None or not await self._writer.update(value, entry):
-            self._conflicts.add([value.key], are_recreated=bool(self._find_moved([value.key])))
-            self._journal.remove([value.key])
+    async def _update(self, values: Sequence[Value], entries: Mapping[bytes, Entry]) -> None:
+        """Update our earlier copies, and record the other keys as conflicts."""
+        updated = await self._writer.update([value for value in values if value.key in entries], entries)
+        conflicts = [value.key for value in values if value.key not in updated]
+        recreated = self._find_moved(conflicts)
+        self._conflicts.add(recreated, are_recreated=True)
+        self._conflicts.add(conflicts)
+        self._journal.remove(conflicts)
 
     async def send_large(self, key: bytes) -> None:
         """Copy a key in chunks if possible, and otherwise with DUMP."""
@@ -279,15 +284,14 @@ class KeyCopier:
             await self._writer.write_staged(await stage_value(), replace=True, is_created=False)
         elif await self._is_equal_in_chunks(value):
             await self._copy_expiries([value], entries)
-            await self._writer.adopt([value], incarnations)
+            await self._writer.adopt([value], incarnations, entries)
         else:
-            await self._update(await stage_value() if entry else value, entry)
+            trusted = await self._find_trusted(entries)
+            await self._update([await stage_value() if trusted else value], trusted)
 
     async def _is_equal_in_chunks(self, value: Value) -> bool:
         ours = value.fingerprint
-        theirs = await self._target.on_owner(
-            value.key, partial(read_fingerprint, key=value.key, in_chunks=True)
-        )
+        theirs = await self._target.on_owner(value.key, partial(read_in_chunks, key=value.key))
         return ours.digest == theirs.digest and bool(ours.expiry_ms) == bool(theirs.expiry_ms)
 
     async def _stage(self, key: bytes, type_name: bytes, name: bytes, link: KeyClient) -> Value:
@@ -310,3 +314,29 @@ class KeyCopier:
                 f"The large key {text_of(key)} changed while it was read. Its copy may lack some changes."
             )
         return Value(key, Fingerprint(str(reader.digest), expiry_ms), staged_as=name)
+
+
+class ChangeFinder:
+    """The sink of a repeated import. It creates the new keys, and leaves the changed ones to `copy_again`."""
+
+    def __init__(self, copier: KeyCopier, source: Dataset, target: Dataset, changes: ChangeFilter) -> None:
+        self._copier = copier
+        self._comparison = Comparison(source, target, checks_times=True)
+        self._changes = changes
+
+    async def send(self, batch: Batch) -> Batch:
+        copies = await self._comparison.read_counterparts(batch)
+        ours = [batch.payloads[key] for key in copies]
+        digests = list(map(payload_digest, ours))
+        copy_digests = [
+            digest if copy is payload and not may_be_hyperloglog(copy) else copy_digest(copy)
+            for digest, payload, copy in zip(digests, ours, copies.values(), strict=True)
+        ]
+        self._changes.add_scanned(list(copies), digests, copy_digests)
+        return await self._copier.send(batch.without(copies))
+
+    async def resolve(self, batch: Batch) -> None:
+        self._changes.add_changed(batch.keys)
+
+    async def send_large(self, key: bytes) -> None:
+        self._changes.add_changed([key])

@@ -5,20 +5,37 @@ An entry names the primary's incarnation, which ends with a restart or a failove
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from functools import partial
 
 from shoal.cli.errors import ReplyError
 from shoal.cli.network.asking import KeyClient
-from shoal.cli.network.client import Command
+from shoal.cli.network.client import Command, Pipeline
 from shoal.cli.network.command_table import CommandTable
 from shoal.cli.network.replies import Reply
-from shoal.cli.transfer.dataset import Batch, Value
+from shoal.cli.transfer.copy_digests import copy_digest, has_digest, may_be_hyperloglog
+from shoal.cli.transfer.dataset import Batch, Dataset, Value
 from shoal.cli.transfer.journal import Entry, Journal, Record
 from shoal.cli.transfer.payload_writer import PayloadWriter, Written, refusal
-from shoal.cli.transfer.plain_strings import MAX_BYTES, plain_digests
 from shoal.cli.transfer.retries import temporary_error
 from shoal.cli.values.chunks import read_digest
-from shoal.cli.values.fingerprints import UNKNOWN, Fingerprint, expiry_of, payload_digest
+from shoal.cli.values.fingerprints import FOOTER_BYTES, UNKNOWN, Fingerprint, expiry_of, payload_digest
+from shoal.cli.values.hyperloglogs import MAGIC
+
+_MAX_SCRIPT_BYTES = 1 << 20
+_RESTORE_UNCHANGED = f"""
+local function read()
+    local expiry = redis.pcall('PEXPIRETIME', KEYS[1])
+    return redis.call('DUMP', KEYS[1]), type(expiry) == 'number' and math.max(expiry, 0) or 0
+end
+local payload, expiry = read()
+local digest = payload and redis.sha1hex(payload:sub(1, -{FOOTER_BYTES + 1}))
+if digest == ARGV[1] and expiry == tonumber(ARGV[2]) then
+    redis.call('RESTORE', KEYS[1], unpack(ARGV, 3))
+    return {{read()}}
+end
+""".encode()
 
 
 class KeyWriter:
@@ -40,7 +57,7 @@ class KeyWriter:
         written = await self._payloads.write(batch, replace=replace, read_back=read_back)
         if len(written.incarnations) < len(batch):
             pending = _pending_record(batch.only(written.incarnations), is_created)
-        self._journal.end_write(_confirmed_record(pending, written))
+        self._journal.end_write(_confirmed_record(pending, written, batch))
         if written.refusals:
             raise written.refusals[0]
         return written
@@ -61,7 +78,9 @@ class KeyWriter:
         if not is_written and outcome != 0:
             raise refusal(key, outcome)
 
-    async def adopt(self, values: Sequence[Value], incarnations: dict[str, str]) -> None:
+    async def adopt(
+        self, values: Sequence[Value], incarnations: dict[str, str], earlier: Mapping[bytes, Entry]
+    ) -> None:
         """Record keys that were found equal on both sides while the primaries had these `incarnations`."""
         results = await self._target.call({value.key: _read_back_commands(value) for value in values})
         is_confirmed = incarnations == self._target.incarnations
@@ -69,21 +88,70 @@ class KeyWriter:
         for value in values:
             incarnation = self._target.incarnation_of(value.key) if is_confirmed else ""
             copy = _pop_fingerprint(value, results[value.key])
-            entries.append(Entry(value.key, value.fingerprint, copy, incarnation))
+            is_ours = value.key in earlier and self._is_still_ours(earlier[value.key], value, copy)
+            entries.append(Entry(value.key, value.fingerprint, copy, incarnation, is_adopted=not is_ours))
         self._journal.put(entries)
 
-    async def update(self, value: Value, entry: Entry) -> bool:
-        """Overwrite the copy that `entry` describes. Returns False if the target has another value."""
+    def _is_still_ours(self, entry: Entry, value: Value, copy: Fingerprint) -> bool:
+        """Whether an equal key is the one that we wrote, although its payload may differ on one side."""
+        has_new_expiry = entry.target != UNKNOWN and entry.target.expiry_ms != copy.expiry_ms
+        was_due = not self._source.clock.is_same_expiry(entry.source.expiry_ms, value.fingerprint.expiry_ms)
+        if entry.is_adopted or (has_new_expiry and entry.incarnation and not was_due):
+            return False
+        return entry.target.digest == copy.digest or entry.source.digest == value.fingerprint.digest
 
+    async def update(self, values: Sequence[Value], entries: Mapping[bytes, Entry]) -> set[bytes]:
+        """Overwrite the copies that the entries describe, and return their keys. Other values stay.
+
+        The comparison and the write are atomic. Scripts do that for a whole batch in one round trip. WATCH
+        serves for a target without scripts, and for large values.
+        """
+        copies = await find_copies(self._target, [entries[value.key] for value in values])
+        pending = {
+            value.key: Entry(value.key, value.fingerprint, copies[value.key])
+            for value in values
+            if value.key in copies
+        }
+        self._journal.put(pending.values())
+        small = [
+            each for each in values if each.key in pending and 0 < len(each.payload) <= _MAX_SCRIPT_BYTES
+        ]
+        updated = await self._update_by_script(small, pending)
+        for value in values:
+            is_left = value.key in pending and value.key not in updated
+            if is_left and await self._update_watched(value, pending[value.key]):
+                updated.add(value.key)
+        return updated
+
+    async def _update_by_script(self, values: Sequence[Value], pending: Mapping[bytes, Entry]) -> set[bytes]:
+        batch = Batch.of(values)
+        incarnations: dict[bytes, str] = {}
+
+        def build(link: KeyClient, keys: list[bytes]) -> Pipeline:
+            incarnations.update(dict.fromkeys(keys, self._target.primary_at(link).incarnation))
+            _, _, *arguments = self._payloads.restore_template(link, batch, keys, replace=True)
+            digests = [pending[key].target.digest.encode() for key in keys]
+            expiries = [b"%d" % pending[key].target.expiry_ms for key in keys]
+            return CommandTable(
+                len(keys), (b"EVAL", _RESTORE_UNCHANGED, b"1", keys, digests, expiries, *arguments)
+            )
+
+        (replies,) = await self._target.call_columns(batch.keys, build)
+        written = []
+        for value in values:
+            match replies[value.key]:
+                case [bytes() as payload, int() as expiry_ms]:
+                    copy = Fingerprint(copy_digest(payload), expiry_ms)
+                    written.append(Entry(value.key, value.fingerprint, copy, incarnations[value.key]))
+        self._journal.put(written)
+        return {entry.key for entry in written}
+
+    async def _update_watched(self, value: Value, pending: Entry) -> bool:
         async def compare_and_write(link: KeyClient) -> bool:
-            nonlocal entry
             await link.call_many([("UNWATCH",)])
             await link.call("WATCH", value.key)
-            current = await self._find_copy(link, entry)
-            if current is None:
+            if await _read_copy(link, pending) is None:
                 return False
-            entry = Entry(value.key, value.fingerprint, current)
-            self._journal.put([entry])
             await link.call("MULTI")  # alone, because without it the write would be unconditional
             commands = [*self._overwrite_commands(link, value), ("EXEC",)]
             replies = await self._target.send(link, commands)
@@ -91,11 +159,12 @@ class KeyWriter:
             for reply in (*replies, *results):
                 if isinstance(reply, ReplyError):
                     raise reply
-            if results:
-                incarnation = self._target.incarnation_of(value.key)
-                copy = _pop_fingerprint(value, results)
-                self._journal.put([Entry(value.key, value.fingerprint, copy, incarnation)])
-            return bool(results)
+            if not results:
+                return False
+            incarnation = self._target.incarnation_of(value.key)
+            copy = _pop_fingerprint(value, results)
+            self._journal.put([Entry(value.key, value.fingerprint, copy, incarnation)])
+            return True
 
         try:
             return await self._target.on_owner(value.key, compare_and_write)
@@ -103,20 +172,6 @@ class KeyWriter:
             if error.code == "OOM":
                 raise
             return False  # the target lacks or forbids one of the commands
-
-    async def _find_copy(self, link: KeyClient, entry: Entry) -> Fingerprint | None:
-        """Return the key's fingerprint on the target, if the import wrote that value."""
-        if entry.target != UNKNOWN:
-            current = await read_fingerprint(link, entry.key, in_chunks=entry.target.is_chunked)
-            has_expiry = current.expiry_ms == entry.target.expiry_ms
-            if has_expiry and await _has_digest(link, entry.key, current, entry.target.digest):
-                return current
-        may_have_arrived_unconfirmed = not entry.incarnation and entry.source != UNKNOWN
-        if may_have_arrived_unconfirmed:
-            current = await read_fingerprint(link, entry.key, in_chunks=entry.source.is_chunked)
-            if await _has_digest(link, entry.key, current, entry.source.digest):
-                return current
-        return None
 
     def _overwrite_commands(self, link: KeyClient, value: Value) -> list[Command]:
         """Build the commands that overwrite a key and read it back."""
@@ -145,14 +200,16 @@ def _pending_record(batch: Batch, is_created: bool) -> Record:
         target_expiries=[UNKNOWN.expiry_ms] * size,
         incarnations=[""] * size,
         are_created=[is_created] * size,
+        are_adopted=[False] * size,
     )
 
 
-def _confirmed_record(pending: Record, written: Written) -> Record:
+def _confirmed_record(pending: Record, written: Written, batch: Batch) -> Record:
     """Add the copies' fingerprints and primaries to the record of keys that were all written."""
     digests = pending.source_digests
     expiries = pending.source_expiries
-    if copies := written.read_back[0]:
+    copies = written.read_back[0]
+    if copies or MAGIC in b"".join(batch.payloads.values()):
         digests = digests.copy()
         expiries = expiries.copy()
         for index, key in enumerate(pending.keys):
@@ -160,29 +217,64 @@ def _confirmed_record(pending: Record, written: Written) -> Record:
                 digests[index] = _digest(copies[key])
                 if expiries[index]:
                     expiries[index] = expiry_of(written.read_back[1][key])
+            elif may_be_hyperloglog(batch.payloads[key]):
+                digests[index] = copy_digest(batch.payloads[key])
     incarnations = [written.incarnations[key] for key in pending.keys]
     return pending._replace(target_digests=digests, target_expiries=expiries, incarnations=incarnations)
 
 
-async def read_fingerprint(link: KeyClient, key: bytes, *, in_chunks: bool) -> Fingerprint:
-    """Read the fingerprint of one key on the target."""
-    digest = await read_digest(link, key) if in_chunks else _digest(await link.call("DUMP", key))
+async def read_in_chunks(link: KeyClient, key: bytes) -> Fingerprint:
+    """Read the fingerprint of one large key on the target."""
+    digest = await read_digest(link, key)
     replies = await link.call_many([("PEXPIRETIME", key)])
     if error := temporary_error(replies):
         raise error
     return Fingerprint(digest, expiry_of(replies[0]))
 
 
-async def _has_digest(link: KeyClient, key: bytes, current: Fingerprint, digest: str) -> bool:
-    """Whether a key with the fingerprint `current` has the value for which the journal has `digest`.
+async def find_copies(target: Dataset, entries: Sequence[Entry]) -> dict[bytes, Fingerprint]:
+    """Return the exact fingerprints of those keys on the target that are still as their entries say."""
+    found: dict[bytes, Fingerprint | None] = {}
+    dumped = {each.key: each for each in entries if not (each.source.is_chunked or each.target.is_chunked)}
+    groups = await target.split(list(dumped))
+    for keys in (*groups.small, *([key] for key in groups.large)):
+        payloads, expiries = await target.call_each(keys, b"DUMP", b"PEXPIRETIME")
+        found |= {key: _match_payload(dumped[key], payloads[key], expiry_of(expiries[key])) for key in keys}
+    for entry in entries:
+        if entry.key not in dumped:
+            with suppress(ReplyError):  # the target forbids one of the commands
+                found[entry.key] = await target.on_owner(entry.key, partial(_read_copy, entry=entry))
+    return {key: fingerprint for key, fingerprint in found.items() if fingerprint}
 
-    Plain strings are not read back, so theirs is the source's digest. The target may dump one differently:
-    compressed, or as digits in place of an integer.
-    """
-    if current.digest == digest:
-        return True
-    (string,) = await link.call_many([("GETRANGE", key, 0, MAX_BYTES)])
-    return isinstance(string, bytes) and 0 < len(string) <= MAX_BYTES and digest in plain_digests(string)
+
+async def _read_copy(link: KeyClient, entry: Entry) -> Fingerprint | None:
+    """Like `find_copies`, for one key, whose digests may be of either kind."""
+    if entry.source.is_chunked or entry.target.is_chunked:
+        current = await read_in_chunks(link, entry.key)
+        if current.digest and current.digest in _expected_digests(entry, current.expiry_ms):
+            return current
+        if entry.target.is_chunked:
+            return None
+    payload, expiry = replies = await link.call_many([("DUMP", entry.key), ("PEXPIRETIME", entry.key)])
+    if error := temporary_error(replies):
+        raise error
+    return _match_payload(entry, payload, expiry_of(expiry))
+
+
+def _match_payload(entry: Entry, payload: Reply, expiry_ms: int) -> Fingerprint | None:
+    if isinstance(payload, bytes) and any(
+        has_digest(payload, each) for each in _expected_digests(entry, expiry_ms)
+    ):
+        return Fingerprint(payload_digest(payload), expiry_ms)
+    return None
+
+
+def _expected_digests(entry: Entry, expiry_ms: int) -> list[str]:
+    """Return the digests that a key with this expiry can have if the import wrote it."""
+    digests = [entry.target.digest] if expiry_ms == entry.target.expiry_ms else []
+    if not entry.incarnation:  # the write may have arrived without a confirmation
+        digests.append(entry.source.digest)
+    return digests
 
 
 def _read_back_commands(value: Value) -> list[Command]:
@@ -203,4 +295,4 @@ def _pop_fingerprint(value: Value, replies: list[Reply]) -> Fingerprint:
 
 
 def _digest(reply: Reply) -> str:
-    return payload_digest(reply) if isinstance(reply, bytes) else ""
+    return copy_digest(reply) if isinstance(reply, bytes) else ""

@@ -1,4 +1,4 @@
-"""Make the DUMP payloads of module values comparable, with the server's own reader."""
+"""Make the DUMP payloads of module values and strings comparable, with the server's own reader."""
 
 from __future__ import annotations
 
@@ -34,6 +34,14 @@ def module_digest(payload: bytes) -> str | None:
     except (NeedMore, RdbError):
         return None
     return digest.hexdigest()
+
+
+def read_string(payload: bytes) -> bytes:
+    """Return the string in a string's payload. It is empty if the payload is damaged."""
+    try:
+        return RdbSource(payload[1:]).string()
+    except (NeedMore, RdbError):
+        return b""
 
 
 def _pieces(payload: bytes, source: RdbSource) -> Iterable[bytes]:

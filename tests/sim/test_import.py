@@ -16,6 +16,7 @@ from shoal.cli.network.client import Client
 from shoal.cli.transfer import dataset
 from shoal.cli.transfer.importer import Importer
 from shoal.cli.transfer.journal_files import open_journal
+from shoal.cli.transfer.key_writer import KeyWriter
 from shoal.cli.values import chunks
 from shoal.cluster.slots import home_slot, key_slot
 from tests.sim.nodes.cluster import Cluster
@@ -102,16 +103,17 @@ class Scene:
         """Run `step` once, when a server has replied to `command` but the tool has not seen it."""
         self._steps.append((command, step))
 
-    def before(self, method, step):
-        """Run `step` once, before a method of `Importer`."""
-        original = getattr(Importer, method)
+    def before(self, method, step, owner=Importer, when=lambda argument: True):
+        """Run `step` once, before a call of a method whose first argument satisfies `when`."""
+        original = getattr(owner, method)
 
         def run(*arguments, **options):
-            self._monkeypatch.setattr(Importer, method, original)
-            step()
+            if all(map(when, arguments[1:2])):
+                self._monkeypatch.setattr(owner, method, original)
+                step()
             return original(*arguments, **options)
 
-        self._monkeypatch.setattr(Importer, method, run)
+        self._monkeypatch.setattr(owner, method, run)
 
     def run(self, *options, database=0, first=None):
         url = f"redis://{self.node.host}:{PORT}/{database}"
@@ -185,9 +187,17 @@ def test_a_delivery_to_a_consumer_just_before_the_transaction_is_not_lost(scene)
     assert scene.source("DBSIZE") == 0
 
 
-def test_a_write_to_the_target_just_before_an_update_is_kept(scene):
+@pytest.mark.parametrize("rules", ["+eval", "-eval"])
+def test_a_write_to_the_target_just_before_an_update_is_kept(scene, rules):
+    def write():
+        scene.target("SET", "key:0", "theirs")
+
+    scene.cluster.ask(scene.owner("key:0"), "ACL", "SETUSER", "default", rules)
     scene.before("delete_copied", lambda: scene.source("SET", "key:0", "ours"))
-    scene.after("MULTI", lambda: scene.target("SET", "key:0", "theirs"))
+    if rules == "+eval":
+        scene.before("_update_by_script", write, KeyWriter, when=bool)
+    else:
+        scene.after("MULTI", write)
     assert scene.run()["conflicts"] == ["key:0"]
     assert (scene.source("GET", "key:0"), scene.target("GET", "key:0")) == ("ours", "theirs")
 
@@ -195,7 +205,8 @@ def test_a_write_to_the_target_just_before_an_update_is_kept(scene):
 def test_a_hot_key_stays_and_is_no_conflict_in_the_next_run(scene):
     scene.before("delete_copied", lambda: scene.source("APPEND", "key:0", "+"))
     for _ in range(3):
-        scene.after("EXEC", lambda: scene.source("APPEND", "key:0", "+"))
+        scene.after("EVAL", lambda: None)  # the attempt to delete it
+        scene.after("EVAL", lambda: scene.source("APPEND", "key:0", "+"))
     assert scene.run()["written_meanwhile"] == 1
     assert scene.run()["conflicts"] == []
     assert (scene.source("DBSIZE"), scene.target("GET", "key:0")) == (0, "old++++")
@@ -221,7 +232,7 @@ def test_a_resumed_import_destroys_no_value_of_either_side(scene, options, journ
     assert (report["conflicts"], report["imported_keys"]) == (["key:1"], len(KEYS) - 1)
     assert scene.values()[:3] == ["ours", "theirs", "old"]
     assert scene.source("GET", "key:1") == "old"
-    assert not list(journals.glob("*.sqlite"))
+    assert bool(list(journals.glob("*.sqlite"))) == ("--copy" in options)
 
 
 @pytest.mark.parametrize("value", ["small", "large" * 1000], ids=["small", "large"])
@@ -236,7 +247,7 @@ def test_a_journal_does_not_keep_a_copy_from_replacing_a_key(scene, small_limits
 
 
 @pytest.mark.parametrize("rules", ["+eval", "-eval"])
-def test_keys_that_are_deleted_after_their_copy_are_named(scene, rules, journals):
+def test_keys_that_are_deleted_after_their_copy_are_named(scene, rules):
     def delete():
         scene.source("DEL", "key:1", "key:2")
         scene.target("DEL", "key:2")  # as if it had expired on both sides
@@ -246,8 +257,7 @@ def test_keys_that_are_deleted_after_their_copy_are_named(scene, rules, journals
     scene.run_until_killed()
     scene.source("RENAME", "key:0", "renamed")
     scene.before("delete_copied", delete)
-    assert scene.run()["warnings"][-1].endswith("since the copy, such as key:0, key:1.")
-    assert not list(journals.glob("*.sqlite"))
+    assert "since the copy, such as key:0, key:1." in scene.run()["warnings"][-1]
 
 
 def test_a_write_whose_reply_the_killed_tool_never_saw_is_no_conflict(scene):

@@ -155,15 +155,15 @@ def test_a_target_that_fills_after_the_check_costs_no_key(source, target, monkey
 
 def test_a_repeated_import_compares_the_keys_in_batches(source, target, monkeypatch):
     comparisons = []
-    find_doubtful = Comparison.find_doubtful
+    read_counterparts = Comparison.read_counterparts
 
     async def compare(*arguments):
         comparisons.append(arguments)
-        return await find_doubtful(*arguments)
+        return await read_counterparts(*arguments)
 
     fill(source)
     fill(target)
-    monkeypatch.setattr(Comparison, "find_doubtful", compare)
+    monkeypatch.setattr(Comparison, "read_counterparts", compare)
     assert move(source, target, "--copy").lines[-1] == f"[OK] Imported {KEYS} keys."
     assert 0 < len(comparisons) < 10
 

@@ -1,0 +1,70 @@
+"""Find the keys that have changed since an earlier run, without looking each one up in its journal.
+
+Indexing and looking up a key costs more than comparing it, and most keys have not changed. So keys are hashed
+into a fixed number of buckets, as in anti-entropy protocols. Each key that the scan finds adds a checksum of
+its state to its bucket, and each entry of the journal subtracts that of its recorded state. Only the keys of
+a bucket that does not end at 0 need a closer look. With more keys, more unchanged ones share such a bucket.
+"""
+
+from __future__ import annotations
+
+import marshal
+from array import array
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import contextmanager
+from itertools import compress
+from tempfile import TemporaryFile
+from typing import IO
+
+_BUCKETS = 1 << 21
+_SPARE_BITS = 12
+"""Checksums are this much shorter than a bucket, so that their sum fits."""
+_KEYS_AT_ONCE = 2000
+
+
+class ChangeFilter:
+    """A key's state is its digest on each side. The names of the scanned keys wait in a temporary file."""
+
+    def __init__(self, file: IO[bytes]) -> None:
+        self._file = file
+        self._sizes: list[int] = []
+        self._sums = array("q", [0]) * _BUCKETS
+
+    def add_scanned(self, keys: list[bytes], source: Iterable[str], target: Iterable[str]) -> None:
+        self._sizes.append(self._file.write(marshal.dumps(keys)))
+        self._add(1, keys, source, target)
+
+    def add_changed(self, keys: list[bytes]) -> None:
+        """Add scanned keys that need a closer look in any case."""
+        self.add_scanned(keys, ["changed"] * len(keys), [""] * len(keys))
+
+    def subtract_recorded(self, keys: Sequence[bytes], source: Iterable[str], target: Iterable[str]) -> None:
+        self._add(-1, keys, source, target)
+
+    def _add(self, sign: int, keys: Sequence[bytes], source: Iterable[str], target: Iterable[str]) -> None:
+        sums = self._sums
+        for state in zip(keys, source, target, strict=True):
+            sums[hash(state[0]) % _BUCKETS] += sign * (hash(state) >> _SPARE_BITS)
+
+    def may_differ(self, keys: Iterable[bytes]) -> list[bool]:
+        sums = self._sums
+        return [sums[hash(key) % _BUCKETS] != 0 for key in keys]
+
+    def changed_keys(self) -> Iterator[list[bytes]]:
+        """Iterate over the scanned keys that may differ from their entries."""
+        self._file.seek(0)
+        found: dict[bytes, None] = {}
+        for size in self._sizes:
+            keys = marshal.loads(self._file.read(size))
+            found |= dict.fromkeys(compress(keys, self.may_differ(keys)))
+            if len(found) >= _KEYS_AT_ONCE:
+                yield list(found)
+                found = {}
+        if found:
+            yield list(found)
+
+
+@contextmanager
+def open_change_filter() -> Iterator[ChangeFilter]:
+    with TemporaryFile(prefix="shoal-") as file:
+        yield ChangeFilter(file)

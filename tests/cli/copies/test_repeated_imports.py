@@ -1,0 +1,291 @@
+"""A repeated `shoal import` sends only changes, and deletes only what it wrote and the source has deleted."""
+
+from __future__ import annotations
+
+import sqlite3
+import tarfile
+from hashlib import sha256
+from pathlib import Path
+
+import pytest
+
+from shoal.cli.errors import CliError
+from shoal.cli.transfer import change_filter, dataset, orphans
+from shoal.cli.transfer.importer import Importer
+from shoal.cli.transfer.journal import Journal
+from shoal.cli.transfer.key_copier import ChangeFinder
+from shoal.cli.transfer.lineage import Lineage, _Process
+from tests.cli.conftest import shoal
+from tests.processes.nodes import running_node
+
+pytestmark = pytest.mark.processes
+
+RELEASED_JOURNAL = Path(__file__).with_name("4bc8a32d-journal.tar.gz")
+"""Release 0.6.0 wrote it in two killed runs with `--match k:*`. Half of its keys are only in its log."""
+WRITES = ("set", "restore", "eval", "pexpire", "del", "unlink")
+
+
+def copy(source, target, *options):
+    return shoal("import", target.address, "--from", source.address, "--copy", "--json", *options)
+
+
+def fill(node, *keys, value="old"):
+    node.ask("MSET", *(word for key in keys for word in (key, value)))
+
+
+def keys_of(node):
+    return sorted(node.ask("KEYS", "*"))
+
+
+def are_equal(a, b):
+    return shoal("compare", a.address, b.address).status == 0
+
+
+def interrupt(*_):
+    raise CliError("killed")
+
+
+@pytest.mark.parametrize("way", ["script", "WATCH", "chunks", "one bucket"])
+def test_changes_arrive_and_those_of_the_target_stay_conflicts(pair, monkeypatch, way):
+    source, target = pair
+    target.ask("ACL", "SETUSER", "tool", "on", ">tool", "~*", "+@all", "-eval" if way == "WATCH" else "+eval")
+    login = ("--user", "tool", "-a", "tool")
+    if way == "chunks":
+        monkeypatch.setattr(dataset, "_BATCH_BYTES", 1)
+        monkeypatch.setattr(dataset, "_LARGE_BYTES", 1)
+    if way == "one bucket":
+        monkeypatch.setattr(change_filter, "_BUCKETS", 1)
+    fill(source, "same", "value", "type", "ttl", "persisted", "target", "both", "lost", "gone")
+    source.ask("EXPIRE", "persisted", 9000)
+    assert copy(source, target, *login).status == 0
+    for value in ("new", "newer"):
+        fill(source, "value", "both", value, value=value)
+        source.ask("DEL", "type", "gone")
+        source.ask("RPUSH", "type", value)
+        source.ask("EXPIRE", "ttl", 1000 * len(value))
+        source.ask("PERSIST", "persisted")
+        fill(target, "target", "both", value="theirs")
+        target.ask("DEL", "lost")
+        report = copy(source, target, *login).document
+        assert (report["conflicts"], report["orphaned"]) == (["both", "target"], ["gone"])
+        assert report["imported_keys"] == source.ask("DBSIZE") - 2
+        differing = shoal("compare", source.address, target.address, "--json").document["differences"]
+        assert [each["key"] for each in differing] == ["both", "gone", "target"]
+    done = copy(source, target, *login, "--replace", "--prune")
+    assert (done.status, done.document["pruned_keys"], are_equal(source, target)) == (0, 1, True)
+
+
+def test_only_what_differs_is_sent_or_indexed(pair, journals):
+    source, target = pair
+    fill(source, *range(200))
+    source.ask("HSET", "hash", "a", 1)
+    copy(source, target)
+    fill(source, 7, value="new")
+    target.ask("CONFIG", "RESETSTAT")
+    assert copy(source, target).document["imported_keys"] == 201
+    assert {name: target.calls(name) for name in WRITES if target.calls(name)} == {"eval": 1, "restore": 1}
+    (path,) = journals.glob("*.sqlite")
+    journal = sqlite3.connect(path)
+    assert journal.execute("SELECT count(*) FROM copies").fetchone()[0] < 5  # two keys may share a bucket
+    journal.close()
+
+
+def test_a_move_after_a_copy_takes_all_keys(pair):
+    source, target = pair
+    fill(source, "same", "changed", "gone")
+    copy(source, target)
+    fill(source, "changed", "added", value="new")
+    source.ask("DEL", "gone")
+    assert shoal("import", target.address, "--from", source.address, "--prune").status == 0
+    assert (keys_of(source), keys_of(target)) == ([], ["added", "changed", "same"])
+    assert target.ask("GET", "changed") == "new"
+
+
+def test_replace_restores_an_expiry_that_only_the_target_has_changed(pair):
+    source, target = pair
+    for node, key, seconds in ((source, "copied", 9000), (source, "found", 9000), (target, "found", 100)):
+        node.ask("SET", key, 1, "EX", seconds)
+    copy(source, target)
+    target.ask("EXPIRE", "copied", 100)
+    assert (copy(source, target, "--replace").status, are_equal(source, target)) == (0, True)
+
+
+@pytest.mark.parametrize("elements", [3, 5000], ids=["sparse", "dense"])
+def test_counting_a_hyperloglog_is_no_change(pair, elements):
+    source, target = pair
+    for key in ("same", "added", "gone", "theirs"):
+        source.ask("PFADD", key, *range(elements))
+    copy(source, target)
+    for key in keys_of(target):
+        target.ask("PFCOUNT", key)
+    assert are_equal(source, target)
+    source.ask("PFADD", "added", *range(-99, 0))
+    target.ask("PFADD", "theirs", *range(-99, 0))
+    source.ask("DEL", "gone")
+    report = copy(source, target, "--prune").document
+    assert (report["conflicts"], report["pruned_keys"]) == (["theirs"], 1)
+    assert target.ask("PFCOUNT", "added") == source.ask("PFCOUNT", "added")
+
+
+# --- pruning -------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("rules", ["+eval", "-eval"])
+def test_only_keys_that_are_as_an_import_wrote_them_are_pruned(pair, monkeypatch, rules):
+    async def write_and_delete(side, entries):
+        fill(target, "late", value="theirs")
+        return await delete_unchanged(side, entries)
+
+    source, target = pair
+    target.ask("ACL", "SETUSER", "tool", "on", ">tool", "~*", "+@all", rules)
+    gone = ("changed", "found", "late", "ours", "ttl")
+    fill(source, "stays", *gone)
+    fill(target, "found", "foreign")
+    copy(source, target)
+    copy(source, target)
+    source.ask("DEL", *gone)
+    fill(target, "changed", value="theirs")
+    target.ask("EXPIRE", "ttl", 9000)
+    delete_unchanged = orphans.delete_unchanged
+    monkeypatch.setattr(orphans, "delete_unchanged", write_and_delete)
+    done = copy(source, target, "--prune", "--user", "tool", "-a", "tool")
+    assert (done.status, sorted(done.document["orphaned"])) == (1, ["changed", "found", "late", "ttl"])
+    assert keys_of(target) == ["changed", "foreign", "found", "late", "stays", "ttl"]
+
+
+def test_pruning_spares_moved_keys_and_those_outside_the_patterns(pair):
+    source, target = pair
+    fill(source, "user:gone", "user:moved", "user:changed", "order:gone", "order:stays")
+    copy(source, target)
+    shoal("import", target.address, "--from", source.address, "--match", "*moved")
+    source.ask("DEL", "user:gone", "order:gone")
+    fill(source, "user:changed", value="new")
+    assert copy(source, target, "--prune", "--match", "user:*").status == 0
+    assert keys_of(target) == ["order:gone", "order:stays", "user:changed", "user:moved"]
+    assert copy(source, target, "--prune", "--overwrite-moved").document["pruned_keys"] == 1
+    assert keys_of(target) == ["order:stays", "user:changed", "user:moved"]
+
+
+def test_a_move_with_migrate_is_not_pruned(pair):
+    source, target = pair
+    source.ask("ACL", "SETUSER", "migrator", "on", ">secret", "~*", "+@all", "-dump")
+    login = ("--from-user", "migrator", "--from-pass", "secret")
+    fill(source, "moved", "stays")
+    copy(source, target)
+    assert "--prune needs DUMP" in copy(source, target, "--prune", *login).err
+    shoal("import", target.address, "--from", source.address, "--match", "moved", *login)
+    assert (keys_of(source), copy(source, target, "--prune").status) == (["stays"], 0)
+    assert keys_of(target) == ["moved", "stays"]
+
+
+def test_an_emptied_database_is_pruned_but_not_an_empty_source(pair):
+    source, target = pair
+    fill(source, "key")
+    source.ask("EVAL", "redis.call('SELECT', 3) redis.call('SET', 'key', 1, 'EX', 9000)", 0)
+    copy(source, target)
+    source.ask("EVAL", "redis.call('SELECT', 3) redis.call('DEL', 'key')", 0)
+    assert (copy(source, target, "--prune").document["pruned_keys"], are_equal(source, target)) == (1, True)
+    source.ask("FLUSHALL")
+    done = copy(source, target, "--prune")
+    assert (done.status, "the source is empty" in done.out, keys_of(target)) == (1, True, ["key"])
+
+
+@pytest.mark.parametrize(
+    "step", [(ChangeFinder, "resolve"), (Journal, "_index_changed"), (Importer, "confirm")]
+)
+def test_an_interrupted_run_prunes_nothing_and_forgets_nothing(pair, monkeypatch, step):
+    source, target = pair
+    fill(source, "same", "changed", "gone")
+    copy(source, target)
+    fill(source, "changed", "added", value="new")
+    source.ask("DEL", "gone")
+    with monkeypatch.context() as patch:
+        patch.setattr(*step, lambda *_, **__: interrupt())
+        assert (copy(source, target, "--prune").status, target.ask("EXISTS", "gone")) == (1, 1)
+    report = copy(source, target, "--prune").document
+    assert (report["ok"], report["imported_keys"], are_equal(source, target)) == (True, 3, True)
+
+
+# --- restarts ------------------------------------------------------------------------------------------
+
+
+def test_a_source_that_has_restarted_empty_changes_no_copy(pair, tmp_path):
+    _, target = pair
+    with running_node(tmp_path / "source", "--save", "") as source:
+        fill(source, "lost", "fragment")
+        copy(source, target)
+        source.kill()
+        source.start()
+        fill(source, "fragment", value="new")
+        for _ in range(2):
+            report = copy(source, target, "--prune").document
+            assert (report["conflicts"], report["orphaned"]) == (["fragment"], ["lost"])
+            assert target.ask("MGET", "lost", "fragment") == ["old", "old"]
+
+
+def test_a_target_that_has_restarted_is_still_updated_and_pruned(pair, tmp_path):
+    source, _ = pair
+    with running_node(tmp_path / "target") as target:
+        fill(source, "changed", "gone", "gone later", "same")
+        copy(source, target)
+        target.ask("SAVE")
+        target.kill()
+        target.start()
+        fill(source, "changed", value="new")
+        for key in ("gone", "gone later"):
+            source.ask("DEL", key)
+            assert (copy(source, target, "--prune").status, are_equal(source, target)) == (0, True)
+
+
+@pytest.mark.parametrize(
+    ("now", "is_successor"),
+    [
+        pytest.param(("run", "new", "", False, 99), True, id="got its first replica"),
+        pytest.param(("other", "new", "history", False, 99), True, id="failover"),
+        pytest.param(("other", "new", "history", False, 5), False, id="restart from a snapshot"),
+        pytest.param(("other", "new", "emptied", False, 99), False, id="failover after an empty restart"),
+        pytest.param(("run", "new", "", True, 99), False, id="has copied another primary"),
+    ],
+)
+def test_a_successor_has_run_all_the_time_and_continues_the_history(now, is_successor):
+    then = Lineage.decode(Lineage(100, {"a": _Process("run", "history", "", False, 50)}).encode())
+    assert Lineage(110, {"b": _Process(*now)}).successors(then) == ({"b"} if is_successor else set())
+
+
+# --- the journal's file --------------------------------------------------------------------------------
+
+
+def test_a_journal_of_release_0_6_resumes(pair, journals):
+    source, target = pair
+    name = f"{source.info()['run_id']}/0/0/{b'k:*'.hex()}/{target.info()['run_id']}"
+    journals.mkdir()
+    with tarfile.open(RELEASED_JOURNAL) as archive:
+        for member in archive:
+            path = journals / member.name.replace("journal", sha256(name.encode()).hexdigest()[:16])
+            path.write_bytes(archive.extractfile(member).read())
+
+    def keys(*kinds):
+        return [f"k:{place}:{kind}" for place in ("indexed", "logged") for kind in kinds]
+
+    fill(source, *keys("same", "target"))
+    fill(source, *keys("source"), value="new")
+    fill(target, *keys("same", "source", "gone"))
+    fill(target, *keys("target"), value="theirs")
+    report = copy(source, target, "--match", "k:*", "--prune").document
+    assert (report["conflicts"], report["orphaned"]) == (keys("target"), keys("gone"))
+    assert target.ask("MGET", *keys("source")) == ["new", "new"]
+    source.ask("DEL", *keys("same"))
+    assert copy(source, target, "--match", "k:*", "--prune").document["pruned_keys"] == 2
+
+
+def test_a_full_journal_names_the_variable_that_moves_it(pair, monkeypatch):
+    def limit_and_begin(journal, lineage):
+        begin_run(journal, lineage)
+        journal._database.execute("PRAGMA max_page_count = 1")
+
+    source, target = pair
+    fill(source, *range(500))
+    begin_run = Journal.begin_run
+    monkeypatch.setattr(Journal, "begin_run", limit_and_begin)
+    done = copy(source, target)
+    assert (done.status, "disk is full" in done.err, "XDG_STATE_HOME" in done.err) == (1, True, True)
