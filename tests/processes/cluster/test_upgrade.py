@@ -148,7 +148,8 @@ def test_a_cluster_of_0_4_without_a_layout_or_files_keeps_its_keys_by_the_steps_
             assert client.mget_nonatomic(list(values)) == list(values.values())
 
 
-def test_a_default_cluster_of_0_5_is_upgraded_under_writes_without_a_forced_command(tmp_path):
+@pytest.mark.parametrize(("version", "commit"), [("0.5.0", "048b64a0"), ("0.6.0", "4bc8a32d")])
+def test_a_default_cluster_is_upgraded_under_writes_without_a_forced_command(tmp_path, version, commit):
     directives = ("--cluster-enabled", "yes", "--save", "3600 1", "--repl-diskless-sync-delay", "0")
     nodes = [Node(tmp_path / str(number), directives=directives) for number in range(6)]
 
@@ -159,12 +160,12 @@ def test_a_default_cluster_of_0_5_is_upgraded_under_writes_without_a_forced_comm
         count = len(acknowledged)
         wait_until(lambda: len(acknowledged) > count + 20, "the writes go on")
 
-    with installed("048b64a0", tmp_path) as released, ExitStack() as stack:
+    with installed(commit, tmp_path) as released, ExitStack() as stack:
         for node in nodes:
             node.command = released
             stack.callback(node.kill)
             node.start()
-        assert {node.info()["shoal_version"] for node in nodes} == {"0.5.0"}
+        assert {node.info()["shoal_version"] for node in nodes} == {version}
         form_cluster(nodes, 3)
         with writing(nodes) as acknowledged:
             for replica in nodes[3:]:

@@ -29,10 +29,12 @@ from tests.sim.nodes.storage import File
 from tests.sim.released import FOLDER, MODES, MOVED_SLOTS, READS
 from tests.sim.scheduler import Scheduler
 
-DEFAULT = [f"{commit}-default" for commit in ("37a3518", "569ee32", "254432aa", "81a858dc", "048b64a0")]
+DEFAULT = [
+    f"{commit}-default" for commit in ("37a3518", "569ee32", "254432aa", "81a858dc", "048b64a0", "4bc8a32d")
+]
 DURABLE = [
     f"{commit}-{mode}"
-    for commit in ("569ee32", "254432aa", "81a858dc", "048b64a0")
+    for commit in ("569ee32", "254432aa", "81a858dc", "048b64a0", "4bc8a32d")
     for mode in ("durable", "durable-killed")
 ]
 LAYOUT = {"cluster_layout": Layout(3, 1), "cluster_secret": (SECRET,), "cluster_durable_replicas": 1}
