@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from math import inf
+
 from shoal.cli.errors import ReplyError
 from shoal.cli.network.client import CALL_TIMEOUT, Argument, Client, Command, Pipeline
 from shoal.cli.network.replies import Reply
@@ -25,7 +27,9 @@ class AskingClient:
             raise reply
         return reply
 
-    async def call_many(self, commands: Pipeline, *, timeout: float = CALL_TIMEOUT) -> list[Reply]:
+    async def call_many(
+        self, commands: Pipeline, *, timeout: float = CALL_TIMEOUT, max_bytes: float = inf
+    ) -> list[Reply]:
         pipeline: list[Command] = []
         positions = []
         for command in commands:
@@ -35,7 +39,7 @@ class AskingClient:
             pipeline.append(command)
             if command[0] in ("MULTI", "EXEC"):
                 self._is_in_transaction = command[0] == "MULTI"
-        replies = await self._client.call_many(pipeline, timeout=timeout)
+        replies = await self._client.call_many(pipeline, timeout=timeout, max_bytes=max_bytes)
         return [replies[position] for position in positions]
 
 

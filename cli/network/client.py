@@ -7,6 +7,7 @@ import socket
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, field
+from math import inf
 
 import hiredis
 import trio
@@ -57,6 +58,14 @@ class Credentials:
         return f"{self.side} {address}".lstrip()
 
 
+class SkippedReply(ReplyError):  # noqa: N818 - it takes the place of a reply
+    """Stands for a string or an array that was dropped, because its pipeline had returned too much."""
+
+    def __init__(self, size: int) -> None:
+        super().__init__(f"a reply of {size} bytes was skipped")
+        self.size = size
+
+
 class Client:
     """An authenticated connection. Tasks may share it; their pipelines run one at a time."""
 
@@ -105,14 +114,19 @@ class Client:
             await self.call("SELECT", database)
             self.database = database
 
-    async def call_many(self, commands: Pipeline, *, timeout: float = CALL_TIMEOUT) -> list[Reply]:
-        """Send a pipeline and return its replies, with errors as values. `timeout` is in seconds."""
+    async def call_many(
+        self, commands: Pipeline, *, timeout: float = CALL_TIMEOUT, max_bytes: float = inf
+    ) -> list[Reply]:
+        """Send a pipeline and return its replies, with errors as values. `timeout` is in seconds.
+
+        The values that arrive after the first `max_bytes` become `SkippedReply`.
+        """
         if not commands:
             return []
         async with self._lock:
-            return await self._exchange(commands, timeout)
+            return await self._exchange(commands, timeout, max_bytes)
 
-    async def _exchange(self, commands: Pipeline, timeout: float) -> list[Reply]:
+    async def _exchange(self, commands: Pipeline, timeout: float, max_bytes: float) -> list[Reply]:
         """Send a pipeline and read its replies. A failure or cancellation leaves the client unusable."""
         if not self.is_usable:
             raise ConnectionLostError(f"lost the connection to {self.address}")
@@ -120,7 +134,7 @@ class Client:
         try:
             with trio.fail_after(timeout):
                 await self._stream.send_all(_encode(commands))
-                replies = await self._receive(len(commands))
+                replies = await self._receive(len(commands), max_bytes)
             self.is_usable = True
             return replies
         except trio.TooSlowError:
@@ -131,13 +145,15 @@ class Client:
         except MalformedReplyError as problem:
             raise ConnectionLostError(f"{self.address}: {problem}") from problem
 
-    async def _receive(self, count: int) -> list[Reply]:
+    async def _receive(self, count: int, max_bytes: float) -> list[Reply]:
         while len(self._ready) < count:
             data = await self._stream.receive_some(_RECEIVE_BYTES)
             if not data:
                 why = "".join(f": {last}" for last in self._ready[-1:] if isinstance(last, ReplyError))
                 raise ConnectionLostError(f"{self.address} closed the connection{why}")
-            self._ready += self._parser.feed(bytes(data))
+            max_bytes -= len(data)
+            parsed = self._parser.feed(bytes(data))
+            self._ready += parsed if max_bytes >= 0 else map(_skipped, parsed)
         replies = self._ready[:count]
         self._ready = self._ready[count:]
         return replies
@@ -148,6 +164,12 @@ class Client:
 
     async def aclose(self) -> None:
         await self._stream.aclose()
+
+
+def _skipped(reply: Reply) -> Reply:
+    if isinstance(reply, list):
+        return SkippedReply(sum(len(item) for item in reply if isinstance(item, bytes)))
+    return SkippedReply(len(reply)) if isinstance(reply, bytes) else reply
 
 
 def _encode(commands: Pipeline) -> bytes:

@@ -82,7 +82,10 @@ async def is_in_cluster_mode(link: Client, info: Mapping[str, str]) -> bool | No
     (nodes,) = await link.call_many([("CLUSTER", "NODES")])
     if not isinstance(nodes, ReplyError):
         return True
-    return False if info or nodes.code == "ERR" else None
+    if info or nodes.code == "ERR":
+        return False
+    (count,) = await link.call_many([("EXISTS", "{a}", "{b}")])  # a cluster refuses keys of two slots
+    return False if isinstance(count, int) else None
 
 
 class StandaloneGroup(Cluster):

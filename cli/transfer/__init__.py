@@ -6,7 +6,8 @@
 - selection.py, scan.py: listing its keys without missing one. coverage.py: warning if a scan proves little.
 - formats.py, conversion.py, payload_writer.py: writing DUMP payloads in the format that the target reads.
 - plain_strings.py: the faster way for short strings. request_limits.py: values that can never be sent.
-- comparison.py: comparing keys. large_values.py: copying a value in chunks.
+- comparison.py: comparing keys.
+- staging.py, stream_commands.py, without_dump.py: copying with the types' own commands.
 - key_copier.py, key_restorer.py, verifier.py: the sinks of the three commands.
 - importer.py: the steps of an import. key_writer.py and source_deletion.py change its two sides.
 - journal.py, moved_keys.py, journal_files.py: what imports have copied and moved.

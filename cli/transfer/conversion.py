@@ -2,16 +2,27 @@
 
 from __future__ import annotations
 
-from shoal.cli.transfer.formats import Format
+import struct
+from collections.abc import Sequence
+
+from shoal.cli.transfer.formats import Format, has_field_ttls
 from shoal.cli.values.fingerprints import FOOTER_BYTES
 from shoal.node.persistence import dump_payload
 from shoal.node.persistence import rdb_format as rdb
+from shoal.node.persistence.rdb_primitives import encode_length, encode_string, seal_parts
 from shoal.node.resp.replies import CommandError
 
 _PORTABLE_TYPES = frozenset(
     {rdb.STRING, rdb.LIST, rdb.SET, rdb.HASH, rdb.SORTED_SET, rdb.SET_INTSET, rdb.MODULE}
 )
 """All servers since Redis 4.0 encode these alike, and without listpacks."""
+_PLAIN_ENCODINGS = {
+    b"string": rdb.STRING,
+    b"list": rdb.LIST,
+    b"set": rdb.SET,
+    b"hash": rdb.HASH,
+    b"zset": rdb.SORTED_SET,
+}
 
 
 def convert(payload: bytes, target: Format, *, has_same_listpacks: bool) -> bytes:
@@ -34,6 +45,20 @@ def convert(payload: bytes, target: Format, *, has_same_listpacks: bool) -> byte
     return payload
 
 
+def payload_of(type_name: bytes, words: Sequence[bytes]) -> bytes:
+    """Build the payload of a string or a collection from what its commands return. Raises ValueError."""
+    if type_name == b"string":
+        parts = list(map(encode_string, words))
+    elif type_name == b"zset":
+        pairs = zip(words[::2], words[1::2], strict=True)
+        members = [encode_string(member) + struct.pack("<d", float(score)) for member, score in pairs]
+        parts = [encode_length(len(members)), *members]
+    else:
+        length = len(words) // 2 if type_name == b"hash" else len(words)
+        parts = [encode_length(length), *map(encode_string, words)]
+    return seal_parts([bytes([_PLAIN_ENCODINGS[type_name]]), *parts])
+
+
 def _is_readable(payload: bytes, target: Format) -> bool:
     version = int.from_bytes(payload[-FOOTER_BYTES : 2 - FOOTER_BYTES], "little")
     if rdb.is_valkey_version(version):
@@ -50,6 +75,6 @@ def describe(payload: bytes) -> str:
             return "an array"
         case rdb.STREAM_4 | rdb.STREAM_5:
             return "a stream with idempotent producers or released entries"
-        case int() as kind if rdb.EARLY_EXPIRING_HASH <= kind <= rdb.EXPIRING_HASH_LISTPACK:
+        case _ if has_field_ttls(payload):
             return "a hash whose fields expire"
     return "a value in a newer format"

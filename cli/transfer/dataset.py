@@ -3,24 +3,28 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import AsyncGenerator, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from itertools import filterfalse
+from math import inf
 from typing import NamedTuple
 
 from shoal.cli.console.output import text_of
 from shoal.cli.errors import CliError, ReplyError
-from shoal.cli.network.client import Client
+from shoal.cli.network.asking import KeyClient
+from shoal.cli.network.client import Client, Pipeline, SkippedReply
+from shoal.cli.network.command_table import CommandTable
 from shoal.cli.network.replies import Reply
 from shoal.cli.topology.discovery import Cluster
 from shoal.cli.topology.info import parse_info_reply
 from shoal.cli.topology.info_fields import keys_by_database
 from shoal.cli.transfer.clock import Clock
 from shoal.cli.transfer.retries import raise_outage
-from shoal.cli.transfer.router import Router
+from shoal.cli.transfer.router import Column, Router
 from shoal.cli.transfer.scan import NodeScan
-from shoal.cli.values.chunks import read_digest
+from shoal.cli.transfer.without_dump import read_as_payloads
+from shoal.cli.values.digests import read_chunked_digest
 from shoal.cli.values.fingerprints import Fingerprint, payload_digest
 from shoal.cli.values.whole_values import length_command
 
@@ -28,6 +32,10 @@ _BATCH_BYTES = 1 << 20
 """The memory that the keys of one batch take on the server, unless it has only one."""
 _LARGE_BYTES = 4 << 20
 _BATCH_KEYS = 5000
+_MAX_REPLY_BYTES = 4 << 20
+"""How much the replies of one node may exceed the estimates, before the tool stops keeping them."""
+MEASURED_ELEMENTS = 50_000
+"""By default, MEMORY USAGE judges a collection by five elements. All of a huge one would block the server."""
 _GUESSED_ELEMENT_BYTES = 256
 _GUESSED_VALUE_BYTES = 64 << 10
 _READ_ATTEMPTS = 3
@@ -47,6 +55,8 @@ class Value(NamedTuple):
     payload: bytes = b""
     staged_as: bytes = b""
     """In place of a payload: the temporary name under which the target has the value."""
+    staged_digest: str = ""
+    """The digest of that copy, as it is read in chunks."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,6 +66,8 @@ class Batch:
     payloads: dict[bytes, bytes] = field(default_factory=dict)
     expiries: dict[bytes, int] = field(default_factory=dict)
     """The Unix time in milliseconds, for those keys that expire."""
+    gone: list[bytes] = field(default_factory=list)
+    """The keys that were asked for, and do not exist."""
 
     @classmethod
     def of(cls, values: Collection[Value]) -> Batch:
@@ -94,12 +106,14 @@ class Groups(NamedTuple):
 
 
 class Dataset(Router):
-    """One side of a transfer. Pass keys through `split` before you `dump` them."""
+    """One side of a transfer. Use `read`, or pass keys through `split` before you `dump` them."""
 
     def __init__(self, cluster: Cluster, name: str, timeout: float, batch_keys: int | None = None) -> None:
         super().__init__(cluster, name, timeout)
         self.clock = Clock(self)
         self._batch_keys = batch_keys or _BATCH_KEYS
+        self.has_dump = True
+        """False once a payload had to be built from a value, because the server has refused DUMP."""
 
     async def count_keys(self) -> dict[int, int]:
         """Return the number of keys in each database that has any."""
@@ -133,36 +147,81 @@ class Dataset(Router):
         return groups
 
     async def estimate_sizes(self, keys: Sequence[bytes]) -> dict[bytes, int]:
-        """Return each key's size from MEMORY USAGE.
+        """Return each key's size from MEMORY USAGE. It is a hint, which `read` checks.
 
         Old and hosted servers refuse it, and their values are judged by length.
         """
         if not keys:
             return {}
-        (sizes,) = await self.call_each(keys, b"MEMORY USAGE")
+
+        def build(_: KeyClient, some: list[bytes]) -> Pipeline:
+            return CommandTable(len(some), (b"MEMORY", b"USAGE", some, b"SAMPLES", b"%d" % MEASURED_ELEMENTS))
+
+        (sizes,) = await self.call_columns(keys, build)
         if not isinstance(sizes[keys[0]], ReplyError):
             return {key: size if isinstance(size, int) else 0 for key, size in sizes.items()}
         (types,) = await self.call_each(keys, b"TYPE")
         lengths = await self.call({key: [(length_command(types[key]), key)] for key in keys})
         return {key: _guess_size(types[key], *lengths[key]) for key in keys}
 
+    async def read(self, keys: Sequence[bytes]) -> AsyncGenerator[Batch | bytes, None]:
+        """Yield batches of payloads, and the name of each key that must be read in chunks.
+
+        Those are the keys that are large, whatever their estimate said, and those that have no payload.
+        """
+        groups = await self.split(keys)
+        for group in groups.small:
+            batch, left = await self.try_dump(group, _MAX_REPLY_BYTES)
+            yield batch
+            skipped = {key: reply.size for key, reply in left.items() if isinstance(reply, SkippedReply)}
+            measured = self.group_by_size(skipped)
+            groups.large.extend([*measured.large, *(key for key in left if key not in skipped)])
+            for smaller in measured.small:
+                batch, left = await self.try_dump(smaller)
+                yield batch
+                groups.large.extend(left)
+        for key in groups.large:
+            yield key
+
     async def dump(self, keys: Sequence[bytes]) -> Batch:
-        """Read the keys that still exist. Raises UnreadableError.
+        """Read the keys that still exist. Raises UnreadableError."""
+        batch, left = await self.try_dump(keys)
+        for key, reply in left.items():
+            raise self._unreadable(key, reply)
+        return batch
+
+    async def try_dump(self, keys: Sequence[bytes], max_bytes: float = inf) -> tuple[Batch, Column]:
+        """Return a batch, and the replies for the keys that have no payload in it."""
+        batch = Batch()
+        left: Column = {}
+        torn = keys
+        for _ in range(_READ_ATTEMPTS):
+            if torn:
+                torn = await self._dump_into(batch, left, torn, max_bytes)
+        if left or len(batch) < len(keys):
+            batch = batch.without(left)
+            batch.gone.extend(key for key in keys if key not in batch.payloads and key not in left)
+        return batch, left
+
+    async def _dump_into(
+        self, batch: Batch, left: Column, keys: Sequence[bytes], max_bytes: float
+    ) -> list[bytes]:
+        """Add keys to a batch or to `left`, and return those whose expiry has changed meanwhile.
 
         The expiry is read before and after the value, to notice a write that replaces both. A transaction
         would not do, because a full Redis refuses it.
         """
-        batch = Batch()
-        for _ in range(_READ_ATTEMPTS):
-            if keys:
-                keys = await self._dump_into(batch, keys)
-        return batch
-
-    async def _dump_into(self, batch: Batch, keys: Sequence[bytes]) -> list[bytes]:
-        """Add keys to a batch, and return those whose expiry has changed meanwhile."""
         await self.clock.synchronize(keys[0])
         read_expiry = self.clock.expiry_command
-        before, payloads, after = await self.call_each(keys, read_expiry, b"DUMP", read_expiry)
+        before, payloads, after = await self.call_each(
+            keys, read_expiry, b"DUMP", read_expiry, max_bytes=max_bytes
+        )
+        if ReplyError in map(type, payloads.values()):
+            refused = [key for key, payload in payloads.items() if type(payload) is ReplyError]
+            built = await read_as_payloads(self, refused, max_bytes)
+            self.has_dump &= not built
+            payloads |= built
+            after |= (await self.call_each(refused, read_expiry))[0]
         base_ms = self.clock.expiry_base_ms
         torn = []
         for key, payload in payloads.items():
@@ -170,7 +229,10 @@ class Dataset(Router):
             if payload is None or reply == _NO_KEY:
                 continue
             if not isinstance(payload, bytes):
-                raise self._unreadable(key, payload)
+                if not isinstance(reply, int):  # then chunks would not help
+                    raise self._unreadable(key, payload)
+                left[key] = payload
+                continue
             batch.payloads[key] = payload
             if reply != -1:
                 batch.expiries[key] = self._expiry(key, reply, base_ms)
@@ -189,7 +251,7 @@ class Dataset(Router):
         return None if replies[key] == _NO_KEY else self._expiry(key, replies[key], self.clock.expiry_base_ms)
 
     async def read_in_chunks(self, key: bytes) -> Fingerprint:
-        digest = await self.on_owner(key, partial(read_digest, key=key))
+        digest = await self.on_owner(key, partial(read_chunked_digest, key=key))
         return Fingerprint(digest, await self.read_expiry(key) or 0)
 
     def _expiry(self, key: bytes, reply: Reply, base_ms: int) -> int:

@@ -9,6 +9,7 @@ from typing import NamedTuple
 _RDB_VERSIONS = {(8, 8): 14, (8, 6): 13, (7, 4): 12, (7, 2): 11, (7, 0): 10, (5, 0): 9}
 """The first release of Redis with each version. Valkey reports itself as Redis 7.2."""
 _OLDEST_RDB_VERSION = 6
+_EXPIRING_HASHES = tuple(bytes([kind]) for kind in range(22, 26))
 
 
 class Format(NamedTuple):
@@ -33,6 +34,17 @@ def format_of(info: Mapping[str, str]) -> Format | None:
         has_valkey_types=valkey >= (9,),
         pads_listpacks=redis < (8, 8) and valkey < (9, 1),
     )
+
+
+def lacks_field_ttls(info: Mapping[str, str]) -> bool:
+    """Whether a server is, or emulates, a release in which the fields of a hash cannot expire."""
+    redis = _release(info.get("redis_version", ""))
+    return bool(redis) and redis < (7, 4) and _release(info.get("valkey_version", "")) < (9,)
+
+
+def has_field_ttls(payload: bytes) -> bool:
+    """Whether a payload is that of a hash whose fields can expire, in Redis's or Valkey's encoding."""
+    return payload.startswith(_EXPIRING_HASHES)
 
 
 def _release(text: str) -> tuple[int, ...]:

@@ -17,13 +17,11 @@ between two runs. So it never makes the source's value obsolete.
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from contextlib import aclosing
 from functools import partial
-from hashlib import sha256
 
 from shoal.cli.console.output import Printer, text_of
-from shoal.cli.errors import CliError, ReplyError
-from shoal.cli.migration.conflicts import hash_tag
-from shoal.cli.network.asking import KeyClient
+from shoal.cli.errors import ReplyError
 from shoal.cli.network.client import Command
 from shoal.cli.tasks import with_grace_period
 from shoal.cli.transfer.change_filter import ChangeFilter
@@ -33,20 +31,14 @@ from shoal.cli.transfer.copy_digests import copy_digest, may_be_hyperloglog
 from shoal.cli.transfer.dataset import Batch, Dataset, Value
 from shoal.cli.transfer.journal import Entry, Journal
 from shoal.cli.transfer.key_writer import KeyWriter, find_copies, read_in_chunks
-from shoal.cli.transfer.large_values import stage
 from shoal.cli.transfer.lineage import Lineage
 from shoal.cli.transfer.payload_writer import PayloadWriter
-from shoal.cli.transfer.request_limits import RequestTooLargeError
-from shoal.cli.values.chunks import CHUNKED_TYPES, ORDERED_TYPES, ChunkReader
-from shoal.cli.values.fingerprints import UNKNOWN, Fingerprint, payload_digest
+from shoal.cli.transfer.staging import STAGED_TYPES, CannotStageError, Stager
+from shoal.cli.values.chunks import CHUNKED_TYPES
+from shoal.cli.values.fingerprints import UNKNOWN, payload_digest
 
-_STAGING_ATTEMPTS = 3
 GRACE_SECONDS = 3.0
 """After Ctrl-C, a batch gets this long to arrive and be recorded."""
-
-
-class _NeedsDumpError(CliError):
-    """A large value cannot be copied in chunks. The text says why."""
 
 
 class KeyCopier:
@@ -71,11 +63,12 @@ class KeyCopier:
         self._target = payloads.target
         self._journal = journal
         self._printer = printer
-        self._import_id = import_id
+        self._stager = Stager(self._source, self._target, printer.warning, import_id)
+        self._unsupported = payloads.unsupported
         self._replace = replace is not Replace.NONE
         self._spares_moved = replace is not Replace.ALL
         self._moves = moves
-        self._writer = KeyWriter(payloads, journal)
+        self._writer = KeyWriter(payloads, journal, self._stager)
         self._comparison = Comparison(self._source, self._target)
         self._conflicts = conflicts
         self._lineage: tuple[dict[str, str], Lineage] | None = None
@@ -88,31 +81,32 @@ class KeyCopier:
         return await with_grace_period(GRACE_SECONDS, partial(self._create, undecided))
 
     async def resolve(self, batch: Batch) -> None:
-        await with_grace_period(GRACE_SECONDS, partial(self._copy_batch, batch.keys, batch))
+        await with_grace_period(GRACE_SECONDS, partial(self._copy_batch, batch))
 
     async def copy_again(self, keys: Sequence[bytes]) -> None:
         """Copy keys of the journal, which may have changed or gone on either side."""
         conflicts = set(self._conflicts.among(keys))
-        groups = await self._source.split([key for key in keys if key not in conflicts])
-        for group in groups.small:
-            batch = await self._source.dump(group)
-            await with_grace_period(GRACE_SECONDS, partial(self._copy_batch, group, batch))
-        for key in groups.large:
-            await self.send_large(key)
+        async with aclosing(self._source.read([key for key in keys if key not in conflicts])) as items:
+            async for item in items:
+                if isinstance(item, Batch):
+                    await with_grace_period(GRACE_SECONDS, partial(self._copy_batch, item))
+                else:
+                    await self.send_large(item)
 
     async def _create(self, batch: Batch) -> Batch:
         (exists,) = await self._target.call_each(batch.keys, b"EXISTS")
         others = [key for key, reply in exists.items() if reply != 0]
         written = await self._writer.write(batch.without(others), replace=self._replace, is_created=True)
-        return batch.only(others + written.existing)
+        return batch.only([*others, *written.existing, *written.declined])
 
-    async def _copy_batch(self, keys: Sequence[bytes], batch: Batch) -> None:
-        """Apply this module's rules to keys. `batch` has those that the source still has."""
+    async def _copy_batch(self, batch: Batch) -> None:
+        """Apply this module's rules to the keys of a batch, also to those that are gone."""
+        keys = [*batch.keys, *batch.gone]
         values = batch.values()
         moved = self._find_moved(keys)
         present = await self._find_present(keys)
         entries = self._journal.find(sorted(present - moved))
-        self._forget(set(keys) - batch.payloads.keys(), entries)
+        self._forget(set(batch.gone), entries)
         intact = await self._find_intact(values, entries)
         absent: list[Value] = []
         replaced: list[Value] = []
@@ -131,11 +125,10 @@ class KeyCopier:
         self._journal.put(arrived)
         # If the target refuses EXISTS, all keys seem absent.
         replace = self._replace and moved.isdisjoint(value.key for value in absent)
-        created = await self._writer.write(Batch.of(absent), replace=replace, is_created=True)
+        created = await self._writer.write_all(Batch.of(absent), replace=replace, is_created=True)
         for value in batch.only(created.existing).values():
             (replaced if self._replace and value.key not in moved else doubtful).append(value)
-        overwritten = await self._writer.write(Batch.of(replaced), replace=True, is_created=False)
-        self._journal.remove(created.unsupported + overwritten.unsupported)
+        await self._writer.write_all(Batch.of(replaced), replace=True, is_created=False)
         trusted = await self._find_trusted(entries)
         await self._update(await self._adopt_equal(doubtful, trusted), trusted)
 
@@ -242,35 +235,48 @@ class KeyCopier:
         self._journal.remove(conflicts)
 
     async def send_large(self, key: bytes) -> None:
-        """Copy a key in chunks if possible, and otherwise with DUMP."""
+        """Copy a key that fits in no batch: in chunks or with DUMP, whichever works."""
         if key in self._conflicts:
             return
-        # A resumed import uses the same name, and so removes what the interrupted one has left.
-        suffix = sha256(self._import_id.encode() + key).hexdigest()[:16]
-        name = f"shoal-import:{hash_tag(key)}:{suffix}".encode()
+        (types,) = await self._source.call_each([key], b"TYPE")
+        if types[key] == b"none":
+            await self._copy_batch(Batch(gone=[key]))
+            return
+        # Only DUMP carries all of a stream, such as its consumers' idle times.
+        prefers_chunks = types[key] in tuple(CHUNKED_TYPES)
+        failure = await self._try_chunks(key) if prefers_chunks else "its type cannot be read in chunks"
+        if not failure:
+            return
+        batch, refusals = await self._source.try_dump([key])
+        if not refusals:
+            self._printer.warning(f"The source pauses to dump the large key {text_of(key)}: {failure}")
+            await self._copy_batch(batch)
+            return
+        if not prefers_chunks and types[key] in tuple(STAGED_TYPES):
+            failure = await self._try_chunks(key)
+        if failure:
+            self._unsupported.add_failure(
+                self._target.database, key, f"DUMP fails ({refusals[key]!s:.80})", failure
+            )
+            self._journal.remove([key])
+
+    async def _try_chunks(self, key: bytes) -> str:
+        """Copy a key with its type's commands. Returns why that has failed, or nothing."""
         failure = None
         try:
-            await self._copy_in_chunks(key, name)
-        except (_NeedsDumpError, ReplyError) as error:
+            await self._copy_in_chunks(key)
+        except (CannotStageError, ReplyError) as error:
             failure = error
-        except RequestTooLargeError as error:  # it has the temporary name
-            raise RequestTooLargeError(error.server, key, error.size) from error
-        await self._target.call({name: [("UNLINK", name)]})
+        await self._stager.discard(key)
+        if self._stager.has_written_field_ttls and self._target.lacks_field_ttls:
+            self._unsupported.has_foreign_field_ttls = True
         if isinstance(failure, ReplyError) and failure.code == "OOM":
             raise failure
-        if failure:
-            self._printer.warning(f"The source pauses to dump the large key {text_of(key)}: {failure}")
-            await self._copy_batch([key], await self._source.dump([key]))
+        return str(failure or "")
 
-    async def _copy_in_chunks(self, key: bytes, name: bytes) -> None:
-        """Copy a large key through a temporary name, unless the target has an equal or conflicting value."""
-        type_name = await self._source.on_owner(key, lambda link: link.call("TYPE", key))
-        if type_name == b"none":
-            self._journal.remove([key])
-            return
-        if not isinstance(type_name, bytes) or type_name not in CHUNKED_TYPES:
-            raise _NeedsDumpError("its type cannot be read in chunks")
-        stage_value = partial(self._source.on_owner, key, partial(self._stage, key, type_name, name))
+    async def _copy_in_chunks(self, key: bytes) -> None:
+        """Copy a key through a temporary name, unless the target has an equal or conflicting value."""
+        stage_value = partial(self._stager.stage, key)
         is_moved = bool(self._find_moved([key]))
         if not await self._find_present([key]):
             replace = self._replace and not is_moved
@@ -293,27 +299,6 @@ class KeyCopier:
         ours = value.fingerprint
         theirs = await self._target.on_owner(value.key, partial(read_in_chunks, key=value.key))
         return ours.digest == theirs.digest and bool(ours.expiry_ms) == bool(theirs.expiry_ms)
-
-    async def _stage(self, key: bytes, type_name: bytes, name: bytes, link: KeyClient) -> Value:
-        """Copy a value in chunks to a temporary name on the target."""
-        for _ in range(_STAGING_ATTEMPTS):
-            await link.call("UNWATCH")
-            await link.call("WATCH", key)
-            reader = ChunkReader(link, key, type_name)
-            if await stage(reader, self._target, name):
-                break
-        else:
-            raise _NeedsDumpError("the target did not keep its chunks")
-        expiry_ms = await self._source.read_expiry(key)
-        await link.call("MULTI")
-        has_changed = await link.call("EXEC") is None
-        if expiry_ms is None or (has_changed and type_name in ORDERED_TYPES):
-            raise _NeedsDumpError("it changed while it was read in chunks")
-        if has_changed:
-            self._printer.warning(
-                f"The large key {text_of(key)} changed while it was read. Its copy may lack some changes."
-            )
-        return Value(key, Fingerprint(str(reader.digest), expiry_ms), staged_as=name)
 
 
 class ChangeFinder:

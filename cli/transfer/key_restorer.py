@@ -2,19 +2,22 @@
 
 from __future__ import annotations
 
+import secrets
 from collections.abc import AsyncIterable
 from contextlib import aclosing
 
-from shoal.cli.errors import CliError
+from shoal.cli.errors import CliError, ReplyError
+from shoal.cli.network.client import Command
 from shoal.cli.topology.discovery import expect_integer
 from shoal.cli.transfer.arrivals import Arrivals
 from shoal.cli.transfer.comparison import Comparison, Kind
 from shoal.cli.transfer.conflicts import Conflicts
-from shoal.cli.transfer.dataset import Batch, Dataset
-from shoal.cli.transfer.payload_writer import PayloadWriter
+from shoal.cli.transfer.dataset import Batch, Dataset, Value
+from shoal.cli.transfer.payload_writer import PayloadWriter, refusal
 from shoal.cli.transfer.pipeline import run_pipeline
 from shoal.cli.transfer.router import process_of
 from shoal.cli.transfer.scan import KeyLists, scan
+from shoal.cli.transfer.staging import Stager
 from shoal.cluster.slot_sets import ALL_SLOTS
 from shoal.cluster.slots import key_slot
 
@@ -38,6 +41,9 @@ class KeyRestorer:
         self._replace = replace
         self._dry_run = dry_run
         self._writer = PayloadWriter(source, target, keeps_times=True)
+        self._stager = Stager(source, target, lambda _: None, secrets.token_hex(8))  # no key changes
+        self._declined: dict[bytes, CliError] = {}
+        """The keys of the current batch that RESTORE has not taken."""
         self._comparison = Comparison(source, target)
         self._overlap = 0
         self._tombstones: frozenset[bytes] = frozenset()
@@ -73,16 +79,17 @@ class KeyRestorer:
         if self._dry_run:
             (exists,) = await self.target.call_each(new.keys, b"EXISTS")
             existing = [key for key, reply in exists.items() if expect_integer(reply, "comparing")]
-            unsupported: list[bytes] = []
         else:
-            existing, unsupported = await self._write(new)
+            existing = await self._write(new)
         doubtful = await self._comparison.find_doubtful(new.only(existing))
-        self._record(new.without([*doubtful, *unsupported]))
-        return batch.only([*repeated, *doubtful])
+        self._record(new.without([*doubtful, *self._declined]))
+        return batch.only([*repeated, *doubtful, *self._declined])
 
     async def resolve(self, batch: Batch) -> None:
         repeated = batch.only(self._repeated(batch))
-        existing = batch.without(repeated.keys)
+        created, left_out = await self._write_declined(batch)
+        self._record(batch.only(created))
+        existing = batch.without([*repeated.keys, *created, *left_out])
         differing = await self._find_differing(existing)
         self.conflicts.add(differing)
         self._record(existing.without(differing))
@@ -90,6 +97,7 @@ class KeyRestorer:
             self.disputed += await self._find_differing(repeated)
             if self._replace:
                 await self._write(repeated)
+                await self._write_declined(repeated)
 
     async def send_large(self, key: bytes) -> None:
         """Send the key as a batch of its own. No client waits for the server that dumps it."""
@@ -98,13 +106,40 @@ class KeyRestorer:
     def _repeated(self, batch: Batch) -> list[bytes]:
         return [key for key in batch.keys if (self.target.database, key) in self._seen] if self._seen else []
 
-    async def _write(self, batch: Batch) -> tuple[list[bytes], list[bytes]]:
-        """Write keys, and return those that exist already and those that the target cannot hold."""
+    async def _write(self, batch: Batch) -> list[bytes]:
+        """Write keys, and return those that exist already. Call `_write_declined` afterwards."""
         written = await self._writer.write(batch, replace=self._replace)
         if written.refusals:
             raise written.refusals[0]
         self._receivers.setdefault(self.target.database, set()).update(written.incarnations.values())
-        return written.existing, written.unsupported
+        self._declined = written.declined
+        return written.existing
+
+    async def _write_declined(self, batch: Batch) -> tuple[list[bytes], list[bytes]]:
+        """Write with commands what RESTORE has declined. Returns the keys written, and those left out."""
+        written = []
+        left_out = []
+        for value in batch.only(self._declined).values():
+            async with self._writer.staged(self._stager, value, self._declined.pop(value.key)) as staged:
+                if staged is None:
+                    left_out.append(value.key)
+                elif await self._rename(staged, batch.expiries.get(value.key)):
+                    written.append(value.key)
+        return written, left_out
+
+    async def _rename(self, value: Value, expiry_ms: int | None) -> bool:
+        """Give a staged value its real name. Returns False if that is taken."""
+        key, name = value.key, value.staged_as
+        self._receivers.setdefault(self.target.database, set()).add(self.target.incarnation_of(key))
+        commands: list[Command] = [
+            ("PEXPIREAT", name, expiry_ms) if expiry_ms else ("PERSIST", name),
+            ("RENAME" if self._replace else "RENAMENX", name, key),
+        ]
+        replies = (await self.target.call({key: commands}))[key]
+        for reply in replies:
+            if isinstance(reply, ReplyError):
+                raise refusal(key, reply)
+        return replies[-1] != 0
 
     async def _find_differing(self, batch: Batch) -> list[bytes]:
         differences = await self._comparison.compare_keys(batch.keys)

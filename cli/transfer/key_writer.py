@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from functools import partial
+from math import inf
 
 from shoal.cli.errors import ReplyError
 from shoal.cli.network.asking import KeyClient
@@ -17,9 +18,12 @@ from shoal.cli.network.replies import Reply
 from shoal.cli.transfer.copy_digests import copy_digest, has_digest, may_be_hyperloglog
 from shoal.cli.transfer.dataset import Batch, Dataset, Value
 from shoal.cli.transfer.journal import Entry, Journal, Record
-from shoal.cli.transfer.payload_writer import PayloadWriter, Written, refusal
+from shoal.cli.transfer.payload_writer import PayloadWriter, Written, is_declined, refusal
+from shoal.cli.transfer.request_limits import RequestTooLargeError
 from shoal.cli.transfer.retries import temporary_error
-from shoal.cli.values.chunks import read_digest
+from shoal.cli.transfer.staging import Stager
+from shoal.cli.transfer.without_dump import read_as_payloads, read_string_as_payload
+from shoal.cli.values.digests import read_chunked_digest
 from shoal.cli.values.fingerprints import FOOTER_BYTES, UNKNOWN, Fingerprint, expiry_of, payload_digest
 from shoal.cli.values.hyperloglogs import MAGIC
 
@@ -41,14 +45,15 @@ end
 class KeyWriter:
     """Writes keys, and reads their fingerprints back, because servers encode values differently."""
 
-    def __init__(self, payloads: PayloadWriter, journal: Journal) -> None:
+    def __init__(self, payloads: PayloadWriter, journal: Journal, stager: Stager) -> None:
         self._payloads = payloads
+        self._stager = stager
         self._source = payloads.source
         self._target = payloads.target
         self._journal = journal
 
     async def write(self, batch: Batch, *, replace: bool, is_created: bool) -> Written:
-        """Write a batch. Raises ReplyError if the target refuses a key that it could hold."""
+        """Write a batch without using the source. Raises ReplyError if the target refuses writes."""
         if not batch:
             return Written()
         pending = _pending_record(batch, is_created)
@@ -60,6 +65,17 @@ class KeyWriter:
         self._journal.end_write(_confirmed_record(pending, written, batch))
         if written.refusals:
             raise written.refusals[0]
+        return written
+
+    async def write_all(self, batch: Batch, *, replace: bool, is_created: bool) -> Written:
+        """Like `write`, and then copy with commands what RESTORE has declined."""
+        written = await self.write(batch, replace=replace, is_created=is_created)
+        for value in batch.only(written.declined).values():
+            async with self._payloads.staged(self._stager, value, written.declined[value.key]) as staged:
+                if staged is None:
+                    self._journal.remove([value.key])
+                else:
+                    await self.write_staged(staged, replace=replace, is_created=is_created)
         return written
 
     async def write_staged(self, value: Value, *, replace: bool, is_created: bool) -> None:
@@ -168,10 +184,13 @@ class KeyWriter:
 
         try:
             return await self._target.on_owner(value.key, compare_and_write)
-        except ReplyError as error:
-            if error.code == "OOM":
+        except (ReplyError, RequestTooLargeError) as error:
+            if isinstance(error, ReplyError) and error.code == "OOM":
                 raise
-            return False  # the target lacks or forbids one of the commands
+            if value.staged_as or not is_declined(error):
+                return False  # the target lacks or forbids one of the commands
+            async with self._payloads.staged(self._stager, value, error) as staged:
+                return staged is not None and await self._update_watched(staged, pending)
 
     def _overwrite_commands(self, link: KeyClient, value: Value) -> list[Command]:
         """Build the commands that overwrite a key and read it back."""
@@ -225,7 +244,7 @@ def _confirmed_record(pending: Record, written: Written, batch: Batch) -> Record
 
 async def read_in_chunks(link: KeyClient, key: bytes) -> Fingerprint:
     """Read the fingerprint of one large key on the target."""
-    digest = await read_digest(link, key)
+    digest = await read_chunked_digest(link, key)
     replies = await link.call_many([("PEXPIRETIME", key)])
     if error := temporary_error(replies):
         raise error
@@ -239,6 +258,8 @@ async def find_copies(target: Dataset, entries: Sequence[Entry]) -> dict[bytes, 
     groups = await target.split(list(dumped))
     for keys in (*groups.small, *([key] for key in groups.large)):
         payloads, expiries = await target.call_each(keys, b"DUMP", b"PEXPIRETIME")
+        if refused := [key for key in keys if isinstance(payloads[key], ReplyError)]:
+            payloads |= await read_as_payloads(target, refused, inf)
         found |= {key: _match_payload(dumped[key], payloads[key], expiry_of(expiries[key])) for key in keys}
     for entry in entries:
         if entry.key not in dumped:
@@ -258,6 +279,8 @@ async def _read_copy(link: KeyClient, entry: Entry) -> Fingerprint | None:
     payload, expiry = replies = await link.call_many([("DUMP", entry.key), ("PEXPIRETIME", entry.key)])
     if error := temporary_error(replies):
         raise error
+    if isinstance(payload, ReplyError):
+        payload = await read_string_as_payload(link, entry.key)
     return _match_payload(entry, payload, expiry_of(expiry))
 
 
@@ -289,7 +312,7 @@ def _read_back_commands(value: Value) -> list[Command]:
 
 def _pop_fingerprint(value: Value, replies: list[Reply]) -> Fingerprint:
     """Build the copy's fingerprint from the last `replies`, those to `_read_back_commands`."""
-    digest = _digest(replies.pop()) if value.payload else value.fingerprint.digest
+    digest = _digest(replies.pop()) if value.payload else value.staged_digest or value.fingerprint.digest
     expiry_ms = expiry_of(replies.pop()) if value.fingerprint.expiry_ms else 0
     return Fingerprint(digest, expiry_ms)
 

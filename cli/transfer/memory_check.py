@@ -17,6 +17,7 @@ from shoal.cli.migration.capacity import Memory, megabytes, read_memory
 from shoal.cli.network.client import Client, Command
 from shoal.cli.topology.discovery import Cluster, expect_integer
 from shoal.cli.topology.info import read_info
+from shoal.cli.transfer.dataset import MEASURED_ELEMENTS
 from shoal.cli.transfer.router import Router
 from shoal.cli.transfer.scan import NodeScan, by_owner
 from shoal.cli.transfer.selection import ALL_KEYS, Selection
@@ -27,8 +28,6 @@ _SAMPLES_PER_CLASS = 16
 _LARGEST_SAMPLE = 256 << 10
 _ROOM_FOR_SAMPLES = 4 * _LARGEST_SAMPLE
 """With less, a sample could itself cause an eviction."""
-_MEASURED_ELEMENTS = 50_000
-"""Measuring all elements of a huge value would block the source."""
 _SAMPLE_TTL_MS = 3_600_000
 _KIND_FIELDS = ("shoal_implementation", "valkey_version", "redis_version")
 
@@ -164,11 +163,7 @@ class MemoryCheck:
 
 
 def _usage(key: bytes) -> Command:
-    """Build a MEMORY USAGE command with many samples.
-
-    By default, Redis judges a collection by five elements, which can be wrong by a factor of hundreds.
-    """
-    return ("MEMORY", "USAGE", key, "SAMPLES", _MEASURED_ELEMENTS)
+    return ("MEMORY", "USAGE", key, "SAMPLES", MEASURED_ELEMENTS)
 
 
 async def _sizes(node: Client, keys: Sequence[bytes]) -> list[int]:

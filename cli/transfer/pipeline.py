@@ -63,9 +63,7 @@ async def _read(
 ) -> AsyncGenerator[Batch | bytes, None]:
     """Yield batches of small keys, and the name of each large key."""
     async for keys in key_lists:
-        groups = await source.split(keys)
-        for group in groups.small:
-            if batch := await source.dump(group):
-                yield batch
-        for key in groups.large:
-            yield key
+        async with aclosing(source.read(keys)) as items:
+            async for item in items:
+                if isinstance(item, bytes) or item:
+                    yield item

@@ -31,6 +31,7 @@ class RequestTooLargeError(CliError):
             ["Raise its proto-max-bulk-len and client-query-buffer-limit above that size first."],
         )
         self.server = server
+        self.key = key
         self.size = size
 
 

@@ -6,6 +6,7 @@ import re
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from itertools import islice
+from math import inf
 from typing import NamedTuple, TypeVar
 
 from shoal.cli.errors import CliError, ConnectionLostError, ReplyError, UnavailableError
@@ -18,7 +19,7 @@ from shoal.cli.tasks import for_each
 from shoal.cli.topology.discovery import Cluster
 from shoal.cli.topology.info import read_info
 from shoal.cli.topology.standalone import SingleConnection, StandaloneGroup
-from shoal.cli.transfer.formats import Format, format_of
+from shoal.cli.transfer.formats import Format, format_of, lacks_field_ttls
 from shoal.cli.transfer.request_limits import RequestLimits
 from shoal.cli.transfer.retries import Backoff, is_temporary, temporary_error
 from shoal.cli.transfer.sources import StandaloneSource, read_identity
@@ -39,6 +40,7 @@ class Primary(NamedTuple):
     incarnation: str
     """An ID that changes at a restart or a failover."""
     format: Format | None
+    lacks_field_ttls: bool
 
 
 class Router:
@@ -71,6 +73,10 @@ class Router:
             return False
         view = self.cluster.view
         return view.single_shard is None and self.database not in view.whole_databases
+
+    @property
+    def lacks_field_ttls(self) -> bool:
+        return any(primary.lacks_field_ttls for primary in self._primaries.values())
 
     def backoff(self) -> Backoff:
         if isinstance(self.cluster, StandaloneSource):  # no other node could take a command
@@ -156,29 +162,31 @@ class Router:
         await self.on_owners(requests.keys(), send)
         return results
 
-    async def call_each(self, keys: Collection[bytes], *names: bytes) -> list[Column]:
+    async def call_each(self, keys: Collection[bytes], *names: bytes, max_bytes: float = inf) -> list[Column]:
         """Run commands whose only argument is a key, for each key. Returns one column per command."""
 
         def build(_: KeyClient, some: list[bytes]) -> Pipeline:
             templates: list[Template] = [[*name.split(), some] for name in names]
             return CommandTable(len(some), *templates)
 
-        return await self.call_columns(keys, build, len(names))
+        return await self.call_columns(keys, build, len(names), max_bytes)
 
     async def call_columns(
         self,
         keys: Collection[bytes],
         build: Callable[[KeyClient, list[bytes]], Pipeline],
         width: int = 1,
+        max_bytes: float = inf,
     ) -> list[Column]:
         """Like `call`, but much faster, for keys that each get `width` commands.
 
-        `build` returns the pipeline for a node's keys, in their order.
+        `build` returns the pipeline for a node's keys, in their order. Each node's replies beyond `max_bytes`
+        are skipped.
         """
         columns: list[Column] = [{} for _ in range(width)]
 
         async def send(link: KeyClient, some: list[bytes]) -> Failures:
-            replies = await self.send(link, build(link, some))
+            replies = await self.send(link, build(link, some), max_bytes)
             for index, column in enumerate(columns):
                 column.update(zip(some, replies[index::width], strict=True))
             if ReplyError not in map(type, replies):
@@ -192,10 +200,10 @@ class Router:
         await self.on_owners(keys, send)
         return columns
 
-    async def send(self, link: KeyClient, commands: Pipeline) -> list[Reply]:
+    async def send(self, link: KeyClient, commands: Pipeline, max_bytes: float = inf) -> list[Reply]:
         """Send a pipeline to one primary. Raises RequestTooLargeError if that can never succeed."""
         with self._limits.watch(link, self.primary_at(link).incarnation, commands):
-            return await link.call_many(commands, timeout=self.timeout)
+            return await link.call_many(commands, timeout=self.timeout, max_bytes=max_bytes)
 
     async def on_owner(self, key: bytes, work: Callable[[KeyClient], Awaitable[Result]]) -> Result:
         """Run `work` with the connection to a key's owner, and again after a temporary error."""
@@ -281,7 +289,7 @@ async def _read_primary(node: Client, node_id: str) -> Primary:
     """Identify a primary's current data by its run ID and replication ID, or by its ID if it refuses INFO."""
     info = await read_identity(node)
     incarnation = "".join(info.get(name, "")[:_ID_CHARACTERS] for name in ("run_id", "master_replid"))
-    return Primary(incarnation or node_id, format_of(info))
+    return Primary(incarnation or node_id, format_of(info), lacks_field_ttls(info))
 
 
 async def _wait_for_replicas(node: Client, backoff: Backoff) -> None:

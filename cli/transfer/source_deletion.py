@@ -20,7 +20,7 @@ from shoal.cli.network.replies import Reply
 from shoal.cli.topology.discovery import expect_list
 from shoal.cli.transfer.dataset import Dataset
 from shoal.cli.transfer.journal import Entry
-from shoal.cli.transfer.retries import temporary_error
+from shoal.cli.transfer.retries import raise_outage, temporary_error
 from shoal.cli.transfer.router import Failures
 from shoal.cli.values.fingerprints import FOOTER_BYTES, payload_digest
 from shoal.cluster.slots import key_slot
@@ -49,6 +49,10 @@ for _, key in ipairs(unchanged) do
 end
 return changed
 """
+_STREAM_STATE = "redis.sha1hex(cjson.encode(redis.call('XINFO', 'STREAM', KEYS[1], 'FULL', 'COUNT', 1)))"
+"""It covers the position, the number of pending entries and the last activity of each group and consumer."""
+_READ_STREAM_STATE = f"return redis.call('TYPE', KEYS[1]).ok == 'stream' and {_STREAM_STATE}"
+_DELETE_UNCHANGED_STREAM = f"return {_STREAM_STATE} == ARGV[1] and redis.call('DEL', KEYS[1]) or 0"
 
 
 async def delete_unchanged(source: Dataset, entries: Sequence[Entry]) -> list[Entry]:
@@ -60,13 +64,17 @@ async def delete_unchanged(source: Dataset, entries: Sequence[Entry]) -> list[En
         return []
     await source.clock.synchronize(entries[0].key)
     deletion = _Deletion(source, entries)
-    if any(entry.source.is_chunked for entry in entries):
-        deletion.refused += entries
-    else:
-        await source.on_owners([entry.key for entry in entries], deletion.run_script)
+    dumped = {entry.key for entry in entries if source.has_dump and not entry.source.is_chunked}
+    chunked = [entry for entry in entries if entry.source.is_chunked]
+    deletion.refused += [
+        entry for entry in entries if entry.key not in dumped and not entry.source.is_chunked
+    ]
+    await source.on_owners([entry.key for entry in entries if entry.key in dumped], deletion.run_script)
     for group in _group_by_slot(source, deletion.refused):
         for start in range(0, len(group), _WATCHED_KEYS):
             await deletion.run_watched(group[start : start + _WATCHED_KEYS])
+    for entry in chunked:
+        await deletion.run_watched([entry])
     survivors, _ = await compare_with_source(source, deletion.in_doubt)
     return deletion.changed + survivors
 
@@ -158,13 +166,20 @@ class _Deletion:
     async def _run_transaction(self, entries: Sequence[Entry], link: KeyClient) -> list[Entry]:
         """Compare and delete keys under WATCH. If that is aborted, return those that were to be deleted."""
         await link.call("WATCH", *(entry.key for entry in entries))
+        states = await _read_stream_states(link, [entry for entry in entries if entry.source.is_chunked])
         unchanged, changed = await compare_with_source(self._source, entries)
-        types = await link.call_many([("TYPE", entry.key) for entry in unchanged])
-        streams = [entry for entry, type_name in zip(unchanged, types, strict=True) if type_name == b"stream"]
+        scripted = [entry for entry in unchanged if entry.key in states]
+        others = [entry for entry in unchanged if entry.key not in states]
+        types = await link.call_many([("TYPE", entry.key) for entry in others])
+        raise_outage(*types)
+        streams = [entry for entry, type_name in zip(others, types, strict=True) if type_name == b"stream"]
         await link.call("MULTI")  # alone, because without it the deletions would be unconditional
-        dumps = [("DUMP", entry.key) for entry in streams]
-        deletions = [(self._command, entry.key) for entry in unchanged]
-        replies = await self._send_once(link, [*dumps, *deletions, ("EXEC",)], unchanged)
+        commands: list[Command] = [
+            *(("EVAL", _DELETE_UNCHANGED_STREAM, 1, entry.key, states[entry.key]) for entry in scripted),
+            *(("DUMP", entry.key) for entry in streams),
+            *((self._command, entry.key) for entry in others),
+        ]
+        replies = await self._send_once(link, [*commands, ("EXEC",)], unchanged)
         if error := next((reply for reply in replies if isinstance(reply, ReplyError)), None):
             if self._command == "DEL" or temporary_error([error]) or KnownError.CROSS_SLOT.matches(error):
                 raise error
@@ -175,9 +190,9 @@ class _Deletion:
             return []
         if replies[-1] is None:
             return unchanged
-        self.changed += await _restore_changed(
-            self._source, streams, expect_list(replies[-1], "deleting keys")
-        )
+        results = expect_list(replies[-1], "deleting keys")
+        self.changed += [entry for entry, deleted in zip(scripted, results, strict=False) if deleted != 1]
+        self.changed += await _restore_changed(self._source, streams, results[len(scripted) :])
         return []
 
     async def _send_once(self, link: KeyClient, commands: list[Command], entries: list[Entry]) -> list[Reply]:
@@ -187,6 +202,19 @@ class _Deletion:
         except ConnectionLostError:
             self.in_doubt += entries
             return []
+
+
+async def _read_stream_states(link: KeyClient, entries: Sequence[Entry]) -> dict[bytes, bytes]:
+    """Hash the groups of those keys that are streams. Raises ReplyError if there is one, but no EVAL.
+
+    A stream that was read in chunks has no payload to compare, so a script checks this hash as it deletes.
+    """
+    states = {}
+    for entry in entries:
+        if await link.call("TYPE", entry.key) == b"stream":
+            state = await link.call("EVAL", _READ_STREAM_STATE, 1, entry.key)
+            states[entry.key] = state if isinstance(state, bytes) else b""
+    return states
 
 
 async def _restore_changed(
@@ -212,7 +240,7 @@ async def _restore_changed(
 
 async def compare_with_source(source: Dataset, entries: Sequence[Entry]) -> tuple[list[Entry], list[Entry]]:
     """Return the entries whose keys are unchanged, and those whose keys have changed or are gone."""
-    batch = await source.dump([entry.key for entry in entries if not entry.source.is_chunked])
+    batch, _ = await source.try_dump([entry.key for entry in entries if not entry.source.is_chunked])
     current = {value.key: value.fingerprint for value in batch.values()}
     unchanged: list[Entry] = []
     changed: list[Entry] = []

@@ -43,7 +43,7 @@ class Chunk:
 class ChunkReader:
     """Iterates over the chunks of one value, and computes its digest."""
 
-    def __init__(self, link: KeyClient, key: bytes, type_name: bytes) -> None:
+    def __init__(self, link: KeyClient, key: bytes, type_name: bytes, *, is_small: bool = False) -> None:
         self._link = link
         self._key = key
         self.type_name = type_name
@@ -51,7 +51,11 @@ class ChunkReader:
         self.position = 0
         """How much of an ordered value has been read."""
         self._cursor = b"0"
-        self._count = 1
+        self._count = _CHUNK_ELEMENTS if is_small else 1
+        self.is_atomic = is_small
+        """Whether a small value has come in one reply, so that no write can have torn it."""
+        self.lacks_field_expiries = False
+        """Whether the server has no command that tells when a hash's fields expire."""
         self._is_done = False
 
     def __aiter__(self) -> ChunkReader:
@@ -60,6 +64,7 @@ class ChunkReader:
     async def __anext__(self) -> Chunk:
         while not self._is_done:
             chunk = await self._read()
+            self.is_atomic &= self._is_done
             self._count = next_count(self._count, sum(map(len, chunk.arguments)))
             if chunk.arguments:
                 return chunk
@@ -117,6 +122,7 @@ class ChunkReader:
             return []
         (reply,) = await self._link.call_many([("HPEXPIRETIME", self._key, "FIELDS", len(fields), *fields)])
         if isinstance(reply, ReplyError) and KnownError.UNKNOWN_COMMAND.matches(reply):
+            self.lacks_field_expiries = True
             return [-1] * len(fields)
         return [expect_integer(each, "reading a hash") for each in expect_list(reply, "reading a hash")]
 

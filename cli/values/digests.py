@@ -11,14 +11,24 @@ from shoal.cli.errors import ReplyError
 from shoal.cli.network.asking import KeyClient
 from shoal.cli.network.client import Argument
 from shoal.cli.values.chunks import CHUNKED_TYPES, next_count, read_digest
-from shoal.cli.values.fingerprints import payload_digest
+from shoal.cli.values.fingerprints import CHUNKED, payload_digest
 from shoal.support.error_texts import KnownError
 
+STREAM = b"stream"
+DOCUMENT = b"ReJSON-RL"
 _LAST_INDEX = (1 << 64) - 2
 _LAST_STREAM_ID = b"18446744073709551615-18446744073709551615"
 _LAST_TIMESTAMP = (1 << 63) - 1
 _FIRST_COUNT = 8
 _VECTORS_AT_ONCE = 100
+
+
+async def read_chunked_digest(link: KeyClient, key: bytes) -> str:
+    """Return the digest of a value that commands can copy, for its fingerprint. It is empty for any other."""
+    type_name = await link.call("TYPE", key)
+    if isinstance(type_name, bytes) and type_name in (STREAM, DOCUMENT):
+        return CHUNKED + await read_any_digest(link, key, type_name)
+    return await read_digest(link, key)
 
 
 async def read_any_digest(link: KeyClient, key: bytes, type_name: bytes) -> str:
@@ -149,9 +159,9 @@ def _fields(reply: list[Any]) -> dict[bytes, Any]:
 
 
 _READERS: dict[bytes, Callable[[_ValueHasher], Awaitable[None]]] = {
-    b"stream": _read_stream,
+    STREAM: _read_stream,
     b"array": _read_array,
-    b"ReJSON-RL": _read_json,
+    DOCUMENT: _read_json,
     b"TSDB-TYPE": _read_time_series,
     b"TopK-TYPE": _read_top_k,
     b"vectorset": _read_vector_set,

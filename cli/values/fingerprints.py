@@ -11,7 +11,7 @@ from shoal.cli.network.replies import Reply
 
 FOOTER_BYTES = 10
 """A DUMP payload ends with its format's version and a checksum, which differ between servers."""
-_CHUNKED = "chunks:"
+CHUNKED = "chunks:"
 _EMPTY_SHA1 = sha1(usedforsecurity=False)
 """Copying it is faster than having OpenSSL look up the algorithm."""
 
@@ -24,7 +24,7 @@ class Fingerprint(NamedTuple):
 
     @property
     def is_chunked(self) -> bool:
-        return self.digest.startswith(_CHUNKED)
+        return self.digest.startswith(CHUNKED)
 
 
 UNKNOWN = Fingerprint("", 0)
@@ -59,4 +59,4 @@ class ChunkDigest:
             self._sum += int.from_bytes(sha1(encoded, usedforsecurity=False).digest())
 
     def __str__(self) -> str:
-        return f"{_CHUNKED}{self._sum:x}"
+        return f"{CHUNKED}{self._sum:x}"

@@ -20,6 +20,7 @@ class KnownError(Enum):
     UNKNOWN_COMMAND = r"ERR unknown command"
     UNKNOWN_SUBCOMMAND = r"(?i)unknown subcommand"
     SYNTAX = r"syntax error"
+    UNKNOWN_OPTION = r"syntax error|wrong number of arguments"
     COMMAND_DENIED = r"permissions to run"
     """NOPERM for the command itself, and not for one of its keys."""
     NO_PASSWORD_SET = r"without any password"

@@ -408,7 +408,7 @@ def test_each_side_has_its_own_login_and_a_forbidden_key_is_not_equal(servers):
     assert differences(a, b, *logins) == {"secret": "unreadable"}
 
 
-@pytest.mark.parametrize("rule", ["-info -cluster", "-scan"])
+@pytest.mark.parametrize("rule", ["-info -cluster -exists", "-scan"])
 def test_a_refusal_names_its_side(servers, rule):
     a, b = servers["redis"], servers["shoal"]
     a.ask("SET", "key", 1)
