@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import io
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import aclosing
 from functools import partial
 
@@ -33,7 +33,7 @@ from shoal.cli.topology.creation import form_cluster, not_empty_error, read_cand
 from shoal.cli.topology.discovery import Cluster, open_cluster, read_node
 from shoal.cli.topology.durability import needed_replicas
 from shoal.cli.topology.health import check_slots
-from shoal.cli.topology.lost_nodes import is_alone, primary_for_replacement
+from shoal.cli.topology.lost_nodes import is_alone, known_ids, primary_for_replacement
 from shoal.cli.topology.partial_clusters import has_initial_epochs, is_partly_formed
 from shoal.cli.topology.peers import read_peer_addresses
 from shoal.cli.topology.planned import new_cluster
@@ -183,7 +183,7 @@ async def _complete_existing(
             if node.id in in_new_shards:
                 continue
             try:
-                await _replace_lost_node(existing.view.seed, node.address, lost.id, credentials, printer)
+                await replace_lost_node(existing.view.seed, node.address, lost.id, credentials, printer)
             except CliError as failure:
                 printer.warning(f"{node.address} could not replace node {lost.id}: {failure}")
         addresses = [node.address for node in (*existing.view.nodes, *existing.outsiders)]
@@ -218,10 +218,15 @@ async def _nodes_without_shard(existing: ExistingCluster, credentials: Credentia
     return nodes_without_shard(existing, parse_shards(reply))
 
 
-async def _replace_lost_node(
-    seed: Address, address: Address, lost_id: str, credentials: Credentials, printer: Printer
+async def replace_lost_node(
+    seed: Address,
+    address: Address,
+    lost_id: str,
+    credentials: Credentials,
+    printer: Printer,
+    choose_primary: Callable[[Topology, str], str | None] = primary_for_replacement,
 ) -> None:
-    """Add an empty node as a replica, and remove its former ID.
+    """Add an empty node as a replica of the chosen primary, if there is one, and remove its former ID.
 
     That ID goes last, because it tells the next run that the replacement is unfinished.
     """
@@ -231,9 +236,12 @@ async def _replace_lost_node(
 
     quiet = Printer(as_json=True, out=io.StringIO())
     if is_alone(node) or (node.is_primary and not node.entry.ranges):
-        role = None if node.is_witness else primary_for_replacement(cluster.view, lost_id)
+        role = None if node.is_witness else choose_primary(cluster.view, lost_id)
         await run_add_node(address, seed, credentials, quiet, replica=False, primary_id=role)
-    await run_del_node(seed, credentials, quiet, MigrateOptions(), node_id=lost_id, dry_run=False, yes=False)
+    if any(lost_id in known_ids(member) for member in cluster.view.nodes):
+        await run_del_node(
+            seed, credentials, quiet, MigrateOptions(), node_id=lost_id, dry_run=False, yes=False
+        )
     for warning in dict.fromkeys(quiet.warnings):
         printer.warning(warning)
     printer.warning(f"{address} came back empty, and has replaced node {lost_id}.")

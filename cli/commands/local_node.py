@@ -2,17 +2,18 @@
 
 from __future__ import annotations
 
+import shlex
 from pathlib import Path
 
 from shoal.cli.console.output import Printer
 from shoal.cli.errors import CliError
 from shoal.cli.local.descriptions import configured_values
-from shoal.cli.local.membership import claimants_of
+from shoal.cli.local.membership import claimants_of, read_membership
 from shoal.cli.local.nodes import kill_processes, stop_processes
 from shoal.cli.local.other_servers import container_advice
 from shoal.cli.local.ports import node_at, require_free_ports
 from shoal.cli.local.single_nodes import require_restartable, start_node
-from shoal.cli.local.state import LocalCluster, locked, require_state
+from shoal.cli.local.state import LocalCluster, locked, node_directory, require_state
 from shoal.cli.local.unsaved import require_aofs_in_use
 from shoal.cli.network.addresses import LOCAL_HOST, Address
 from shoal.cli.network.client import Credentials, resolve
@@ -45,9 +46,7 @@ async def run_on_node(
         if action in ("stop", "restart"):
             require_aofs_in_use(directory, cluster, [port])
         if action == "restart":
-            require_restartable(cluster)
-            await _stop(directory, process, printer)
-            process = await start_node(directory, cluster, port, credentials)
+            process = await _restart(directory, cluster, port, credentials, printer)
         elif action == "stop" and not process.is_alive():
             require_free_ports(cluster, [port], ())  # otherwise the user means another server
             done = f"Node {address} was not running."
@@ -92,6 +91,34 @@ def _node_of_database(action: str, directory: Path, cluster: LocalCluster, datab
         if process.is_paused() or (action == "restart" and not process.is_alive()):
             return port
     return ports[0]
+
+
+async def _restart(
+    directory: Path, cluster: LocalCluster, port: int, credentials: Credentials, printer: Printer
+) -> ProcessIdentity:
+    """Stop a node if it runs, and start it again. If its files are gone, an empty node replaces it."""
+    require_restartable(cluster)
+    process = cluster.process_of(port)
+    has_only_copy = process.is_alive() and not (cluster.standalone or cluster.replicas)
+    if has_only_copy and not node_directory(directory, port).exists():
+        raise CliError(
+            f"the folder of node {port} is gone, so its memory has the only copy of its keys",
+            [f"To keep them, first run: shoal backup {port} FOLDER", f"Then: shoal kill {port}"],
+        )
+    await _stop(directory, process, printer)
+    members = read_membership(directory, cluster)
+    if port not in members.lost:
+        return await start_node(directory, cluster, port, credentials)
+    others = map(cluster.process_of, members.intact.ports)
+    if not all(other.is_alive() and not other.is_paused() for other in others):
+        raise CliError(
+            f"the files of node {port} are gone, and all other nodes must run to replace it",
+            [f"Run: shoal up --ensure --dir {shlex.quote(str(directory))}"],
+        )
+    from shoal.cli.commands.lost_folders import replace_lost_nodes  # it imports most of the tool
+
+    await replace_lost_nodes(directory, members, [port], credentials, printer)
+    return require_state(directory).process_of(port)
 
 
 async def _stop(directory: Path, process: ProcessIdentity, printer: Printer) -> None:

@@ -124,9 +124,16 @@ def _require_scalable(directory: Path, local: LocalCluster) -> None:
     for port in members.ports:
         process = local.process_of(port)
         if not local.formed or not process.is_alive() or process.is_paused():
-            raise CliError(
-                f"node {port} is not running; first run shoal up --ensure --dir {shlex.quote(str(directory))}"
-            )
+            start = f"shoal up --ensure --dir {shlex.quote(str(directory))}"
+            raise CliError(f"node {port} is not running; first run {start}", _removal_advice(local, port))
+
+
+def _removal_advice(local: LocalCluster, port: int) -> list[str]:
+    """Say how to go on without a node that is down. `shoal del-node` refuses one that is still needed."""
+    seeds = seed_addresses(local)
+    if not seeds or local.process_of(port).is_alive():
+        return []
+    return [f"If it is a replica that you can do without, run: shoal del-node {seeds[0]} {port}"]
 
 
 def _report(local: LocalCluster, view: Topology, printer: Printer) -> None:

@@ -15,6 +15,8 @@ from typing import NoReturn
 
 import trio
 
+from shoal.cli.commands.lost_folders import replace_lost_nodes
+from shoal.cli.commands.why import run_why
 from shoal.cli.console.output import Printer
 from shoal.cli.errors import CliError, ConnectionLostError
 from shoal.cli.local.banner import Banner, Start, read_banner
@@ -23,15 +25,15 @@ from shoal.cli.local.choice import UpRequest, choose_cluster, choose_command, re
 from shoal.cli.local.default_ports import avoid_taken_defaults, require_port_if_moved
 from shoal.cli.local.directives import effective_values, groups_of, without_secrets
 from shoal.cli.local.failed_start import undoing_first_start
-from shoal.cli.local.folders import require_unused
+from shoal.cli.local.folders import is_emptied, require_unused
 from shoal.cli.local.hosts import RemoteAccess, choose_host, explain_wildcard, move_nodes
 from shoal.cli.local.input_files import overridden
-from shoal.cli.local.membership import Membership, read_membership
+from shoal.cli.local.membership import Membership, read_membership, seed_addresses
 from shoal.cli.local.nodes import LocalNodes, ServerCommand, stop_processes
 from shoal.cli.local.port_change import change_ports, finish_port_change, shift_ports
 from shoal.cli.local.ports import require_free_ports, require_free_socket
 from shoal.cli.local.single_nodes import require_restartable, start_node
-from shoal.cli.local.startup import when_ready
+from shoal.cli.local.startup import NotReadyError, until_loaded, when_ready
 from shoal.cli.local.state import LocalCluster, load_state, locked, node_directory, require_state, save_state
 from shoal.cli.local.storage_switch import turn_aof_off
 from shoal.cli.local.voting import let_replicas_vote
@@ -76,6 +78,7 @@ async def run_up(
             require_in_effect(request, cluster, command)
             return await _ensure_all_running(cluster, directory, credentials, printer)
         await stop_processes(directory, cluster.alive)  # left by a first start that was killed
+        _check_folders(cluster, directory, printer)
         cluster = _assign_addresses(request, cluster, directory, command, credentials, printer)
         _explain_settings(request, cluster, command, printer)
         with undoing_first_start(directory, cluster):
@@ -84,6 +87,19 @@ async def run_up(
 
 def _is_interactive(printer: Printer) -> bool:
     return printer.is_terminal and not printer.as_json and sys.stdin.isatty()
+
+
+def _check_folders(cluster: LocalCluster, directory: Path, printer: Printer) -> None:
+    """Say so if all data is gone. Raises CliError for a cluster, which has lost its layout too."""
+    if not is_emptied(directory, cluster):
+        return
+    if cluster.standalone:
+        printer.warning("The files of this server are gone, so it starts with default settings and no keys.")
+        return
+    raise CliError(
+        f"the files of all nodes are gone from {directory}; restore them, or give up their keys",
+        [f"For a new cluster, first run: shoal down --delete --dir {shlex.quote(str(directory))}"],
+    )
 
 
 def _assign_addresses(
@@ -159,7 +175,7 @@ async def _ensure_all_running(
     """For `--ensure`: start or resume the nodes that still belong to the cluster, and print the banner."""
     began = trio.current_time()
     members = read_membership(directory, cluster)
-    for port in members.ports:
+    for port in members.intact.ports:
         process = cluster.process_of(port)
         if process.is_paused():
             printer.step(f"Resuming node {port}")
@@ -169,8 +185,17 @@ async def _ensure_all_running(
             printer.step(f"Starting node {port}")
             await start_node(directory, cluster, port, credentials)
             cluster = require_state(directory)
-    async with when_ready(cluster, members, credentials, printer) as links:
-        banner = await read_banner(cluster, links, credentials)
+    try:
+        if members.lost:
+            require_restartable(cluster)
+            await until_loaded(cluster, members.intact, credentials, printer)
+            await replace_lost_nodes(directory, members, members.lost, credentials, printer)
+            cluster = require_state(directory)
+        async with when_ready(cluster, members, credentials, printer) as links:
+            banner = await read_banner(cluster, links, credentials)
+    except NotReadyError as failure:
+        await _explain(failure, directory, credentials, printer, is_detached=True)
+        return 1
     banner.print(cluster, directory, trio.current_time() - began, printer, start="running", is_detached=True)
     return int(bool(printer.errors))
 
@@ -204,16 +229,25 @@ async def _start(
     ):
         try:
             save_state(directory, cluster)
-            cluster = cluster.with_processes(nodes.start(members.ports))
+            cluster = cluster.with_processes(nodes.start(members.intact.ports))
             save_state(directory, cluster)
-            banner: Banner = await first_of(
-                lambda: _bring_up(cluster, directory, members, credentials, nodes, printer),
-                nodes.fail_on_first_exit,
-                lambda: _fail_on_signal(signals),
-            )
-            cluster = replace(_with_directives(cluster, command), formed=True, owns_folders=True)
-            save_state(directory, cluster)
-            nodes.remember_node_timeout()
+            try:
+                banner: Banner = await first_of(
+                    lambda: _bring_up(directory, members, command, credentials, nodes, printer),
+                    nodes.fail_on_first_exit,
+                    lambda: _fail_on_signal(signals),
+                )
+            except NotReadyError as failure:
+                if start == "new" or cluster.standalone:
+                    raise
+                _record_start(directory, command, nodes)
+                starting.close()  # the remedies need the lock
+                leave_running = detach
+                await _explain(failure, directory, credentials, printer, is_detached=detach)
+                if not detach:
+                    await _supervise(nodes, signals, printer)
+                return 1
+            cluster = _record_start(directory, command, nodes)
             starting.close()
             _warn_of_shared_directives(command, banner, printer)
             # Set this before printing, so that a closed pipe does not stop the cluster.
@@ -224,6 +258,29 @@ async def _start(
         finally:
             if not leave_running:
                 await nodes.stop()
+
+
+def _record_start(directory: Path, command: ServerCommand, nodes: LocalNodes) -> LocalCluster:
+    """Save the directives with which the nodes run, and return the new state."""
+    cluster = replace(_with_directives(require_state(directory), command), formed=True, owns_folders=True)
+    save_state(directory, cluster)
+    nodes.remember_node_timeout()
+    return cluster
+
+
+async def _explain(
+    failure: NotReadyError, directory: Path, credentials: Credentials, printer: Printer, *, is_detached: bool
+) -> None:
+    """Print the findings of `shoal why`, and then the failure. Their remedies need running nodes."""
+    findings = Printer(out=sys.stderr if printer.as_json else printer.out)
+    for seed in seed_addresses(require_state(directory))[:1]:
+        with suppress(CliError):  # the failure then says all that is known
+            await run_why(seed, credentials, findings, text=None, kind=None, database=0, plain_port=None)
+            findings.line()
+    stop = f"shoal down --dir {shlex.quote(str(directory))}" if is_detached else "Ctrl-C"
+    printer.failure(
+        CliError(str(failure), [*failure.details, f"The nodes keep running. To stop them: {stop}"])
+    )
 
 
 def _warn_of_shared_directives(command: ServerCommand, banner: Banner, printer: Printer) -> None:
@@ -255,9 +312,9 @@ async def _fail_on_signal(signals: AsyncIterator[int]) -> NoReturn:
 
 
 async def _bring_up(
-    cluster: LocalCluster,
     directory: Path,
     members: Membership,
+    command: ServerCommand,
     credentials: Credentials,
     nodes: LocalNodes,
     printer: Printer,
@@ -266,7 +323,12 @@ async def _bring_up(
 
     If a connection is lost because a node exited, report the exit.
     """
+    cluster = require_state(directory)
     try:
+        if members.lost:
+            await until_loaded(cluster, members.intact, credentials, printer)
+            _record_start(directory, command, nodes)  # the empty nodes start from that record
+            await replace_lost_nodes(directory, members, members.lost, credentials, printer)
         async with when_ready(cluster, members, credentials, printer) as links:
             for port in nodes.new_aofs:
                 printer.step(f"Turning the AOF of node {port} on, with its data")

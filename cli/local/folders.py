@@ -9,11 +9,18 @@ from pathlib import Path
 
 from shoal.cli.errors import CliError
 from shoal.cli.local import certificates
-from shoal.cli.local.state import LOG_FILE, SETTINGS_FILE, STATE_FILE, LocalCluster, node_directory
+from shoal.cli.local.state import (
+    LOG_FILE,
+    REPLACES_FILE,
+    SETTINGS_FILE,
+    STATE_FILE,
+    LocalCluster,
+    node_directory,
+)
 from shoal.cli.local.storage import UNUSED_AOF_SUFFIX, Storage
 from shoal.cli.supervisor.launch import OUTPUT_FILE
 
-_OWN_FILES = (SETTINGS_FILE, LOG_FILE, OUTPUT_FILE)
+_OWN_FILES = (SETTINGS_FILE, REPLACES_FILE, LOG_FILE, OUTPUT_FILE)
 _TEMPORARY = (
     "temp-[0-9]*.rdb",
     "temp-rewriteaof-*.aof",
@@ -49,6 +56,12 @@ def require_own_folders(directory: Path, cluster: LocalCluster) -> None:
             raise CliError(
                 f"{node_dir} holds files that shoal up may not have made; choose another --dir or --port"
             )
+
+
+def is_emptied(directory: Path, cluster: LocalCluster) -> bool:
+    """Whether the folders of all nodes are missing or empty, although the server has run."""
+    files = (path for port in cluster.ports for path in node_directory(directory, port).glob("*"))
+    return cluster.formed and not any(files)
 
 
 def delete_cluster(directory: Path, cluster: LocalCluster) -> list[Path]:

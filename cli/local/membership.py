@@ -6,13 +6,14 @@ change, whichever tool made it and even while the cluster is stopped.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 from shoal.cli.errors import CliError
 from shoal.cli.local.directives import effective_values
-from shoal.cli.local.state import CONFIG_FILE, LocalCluster, node_directory
+from shoal.cli.local.state import CONFIG_FILE, REPLACES_FILE, LocalCluster, node_directory
+from shoal.cli.local.storage import Storage
 from shoal.cli.network.addresses import Address
 from shoal.cli.topology.views import NodeEntry, parse_cluster_nodes
 from shoal.cluster.quorum import majority
@@ -26,6 +27,13 @@ class Membership:
     ids: Mapping[int, str]
     unmanaged: Mapping[Address, NodeEntry]
     """The members that the tool did not start."""
+    lost: Mapping[int, NodeEntry]
+    """The members whose nodes.conf was lost and that have yet to be replaced, as their peers list them."""
+
+    @property
+    def intact(self) -> Membership:
+        """The members without the lost ones."""
+        return replace(self, ports=tuple(port for port in self.ports if port not in self.lost), lost={})
 
 
 def read_membership(directory: Path, cluster: LocalCluster) -> Membership:
@@ -45,17 +53,52 @@ def read_membership(directory: Path, cluster: LocalCluster) -> Membership:
         peers = [other for other in joined if other != port and own[other].id in known[port]]
         return sum(own[port].id not in known[other] for other in peers) >= majority(len(peers))
 
-    ports = tuple(port for port in cluster.ports if not is_removed(port))
-    addresses = {Address(cluster.host, port) for port in ports}
     ids = {port: entry.id for port, entry in own.items()}
+    outsiders = [port for port in cluster.ports if joined and port not in joined]
+    entries = [entry for port in joined for entry in views[port]]
+    lost = _find_lost(directory, cluster, outsiders, entries, set(ids.values()))
+    ports = tuple(port for port in cluster.ports if port in lost or not is_removed(port))
+    addresses = {Address(cluster.host, port) for port in ports}
+    own_ids = {*ids.values(), *(entry.id for entry in lost.values())}
     unmanaged = {
         address: entry
         for port in ports
         for entry in views.get(port, ())
-        if entry.is_addressable and entry.id not in ids.values()
+        if entry.is_addressable and entry.id not in own_ids
         if (address := Address(entry.host or cluster.host, entry.port)) not in addresses
     }
-    return Membership(ports, ids, unmanaged)
+    return Membership(ports, ids, unmanaged, lost)
+
+
+def _find_lost(
+    directory: Path,
+    cluster: LocalCluster,
+    outsiders: Sequence[int],
+    entries: Sequence[NodeEntry],
+    own_ids: Collection[str],
+) -> dict[int, NodeEntry]:
+    """Map each of the `outsiders` that has lost its files to its entry in the members' views."""
+    hosts = {"", cluster.host, *(entry.host for entry in entries if entry.id in own_ids)}
+    by_id = {entry.id: entry for entry in entries if entry.id not in own_ids}
+    by_port = {entry.port: entry for entry in by_id.values() if entry.host in hosts}
+    lost = {}
+    for port in outsiders:
+        node_dir = node_directory(directory, port)
+        storage = Storage.of(node_dir, cluster.directives, cluster.include_folder)
+        if former_id := replaced_id(node_dir):  # the members may have dropped its address, or its ID too
+            forgotten = NodeEntry(former_id, cluster.host, port, 0, frozenset(), None, 0, connected=False)
+            lost[port] = by_id.get(former_id, forgotten)
+        elif port in by_port and not (storage.nodes_file.exists() or cluster.process_of(port).is_alive()):
+            lost[port] = by_port[port]
+    return lost
+
+
+def replaced_id(node_dir: Path) -> str | None:
+    """Return the ID of the lost node that this one has begun to replace."""
+    try:
+        return read_text(node_dir / REPLACES_FILE).strip()
+    except OSError:
+        return None
 
 
 def seed_addresses(cluster: LocalCluster) -> list[Address]:
@@ -64,7 +107,7 @@ def seed_addresses(cluster: LocalCluster) -> list[Address]:
     Only running nodes count, because another server may have taken the port of a stopped one.
     """
     running = [port for port in cluster.ports if cluster.process_of(port).is_alive()]
-    members = read_membership(Path(cluster.directory), cluster).ports
+    members = read_membership(Path(cluster.directory), cluster).intact.ports
     ports = [port for port in running if port in members] or running
     responsive = [port for port in ports if not cluster.process_of(port).is_paused()]
     return [Address(cluster.host, port) for port in responsive or ports]

@@ -28,12 +28,37 @@ _PROGRESS_CHECKS = 8
 _SYNC_COUNTERS = ("master_sync_read_bytes", "current_save_keys_processed")
 
 
+class NotReadyError(CliError):
+    """The nodes run but do not all serve, and waiting has not helped or cannot help."""
+
+
 @asynccontextmanager
 async def when_ready(
     cluster: LocalCluster, members: Membership, credentials: Credentials, printer: Printer
 ) -> AsyncIterator[Links]:
     """Connect to the nodes and wait until all are ready. If slots are missing, wait until all have loaded."""
     has_all_slots = await _check_unmanaged(members, credentials, printer)
+    async with _when_started(cluster, members, credentials, printer, must_serve=has_all_slots) as links:
+        yield links
+
+
+async def until_loaded(
+    cluster: LocalCluster, members: Membership, credentials: Credentials, printer: Printer
+) -> None:
+    """Wait until the nodes have loaded their files. They need not serve."""
+    async with _when_started(cluster, members, credentials, printer, must_serve=False):
+        pass
+
+
+@asynccontextmanager
+async def _when_started(
+    cluster: LocalCluster,
+    members: Membership,
+    credentials: Credentials,
+    printer: Printer,
+    *,
+    must_serve: bool,
+) -> AsyncIterator[Links]:
     addresses = [Address(cluster.host, port) for port in members.ports]
     links: dict[Address, Client] = {}
     progress = Progress(printer)
@@ -51,12 +76,12 @@ async def when_ready(
         await wait_until_loaded(links)
         if not (cluster.standalone or cluster.formed):
             await _form(links, cluster, progress)
-        if has_all_slots and not cluster.standalone:
+        if must_serve and not cluster.standalone:
             await wait_until_ready(links, progress)
 
     async def fail_when_stalled() -> None:
         await _until_stalled(addresses, credentials, printer, progress)
-        raise CliError(
+        raise NotReadyError(
             f"the {cluster.kind} made no progress for {START_TIMEOUT:g} seconds; see shoal logs",
             await why_not_ready(addresses, credentials) if links else ["not all nodes accept connections"],
         )

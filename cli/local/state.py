@@ -23,6 +23,8 @@ STATE_FILE = "cluster.json"
 LOG_FILE = "node.log"
 CONFIG_FILE = "nodes.conf"
 SETTINGS_FILE = "server.conf"
+REPLACES_FILE = "replaces"
+"""Holds the ID of a lost node until the empty one in this folder has taken its place."""
 _LOCKED: ContextVar[Path | None] = ContextVar("locked", default=None)
 NO_PROCESS = ProcessIdentity(0, "")
 

@@ -80,7 +80,7 @@ class Local(Bench):
 
     def succeeds(self, command: str, *arguments: object) -> str:
         done = self.run(command, *arguments)
-        assert done.status == 0, done
+        assert done.status == 0, done.out + done.err
         return done.out
 
     def fails(self, command: str, *arguments: object) -> str:

@@ -1,0 +1,231 @@
+"""Replace the local nodes whose folders are gone, for `shoal up` and `shoal restart`.
+
+The order protects the other copies. A lost primary's newest replica takes over before an empty node gets
+that address, because a replica of Redis would copy the empty node. A shard without any copy is left alone:
+its folders may yet return, and only `shoal fix` gives up keys.
+"""
+
+from __future__ import annotations
+
+import io
+import shlex
+from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping
+from contextlib import contextmanager
+from functools import partial
+from pathlib import Path
+
+import trio
+
+from shoal.cli.atomic_files import replace_file
+from shoal.cli.commands.create import replace_lost_node
+from shoal.cli.console.output import Printer
+from shoal.cli.diagnosis.reachability import best_replica
+from shoal.cli.errors import CliError, ConnectionLostError
+from shoal.cli.local.membership import Membership, replaced_id, seed_addresses
+from shoal.cli.local.single_nodes import start_node
+from shoal.cli.local.startup import START_TIMEOUT, NotReadyError
+from shoal.cli.local.state import (
+    REPLACES_FILE,
+    SETTINGS_FILE,
+    LocalCluster,
+    node_directory,
+    require_state,
+    writing_to,
+)
+from shoal.cli.local.storage import Storage
+from shoal.cli.network.addresses import Address
+from shoal.cli.network.client import Credentials, connected
+from shoal.cli.observe.cluster_poll import poll_from_view
+from shoal.cli.repair.lost_nodes import Recovery, absent_owners, apply_recovery, plan_recovery, require_down
+from shoal.cli.tasks import POLL_SECONDS, for_each
+from shoal.cli.topology.discovery import Cluster, open_cluster, read_node
+from shoal.cli.topology.lost_nodes import is_alone, known_ids, primary_for_replacement
+from shoal.cli.topology.outages import read_states
+from shoal.cli.topology.remedies import shell_command
+from shoal.cli.topology.views import LiveNode, NodeEntry, Topology
+
+
+async def replace_lost_nodes(
+    directory: Path, members: Membership, ports: Collection[int], credentials: Credentials, printer: Printer
+) -> None:
+    """Start an empty node for each of these lost ones, and have it copy its shard.
+
+    All other members must have loaded, and the caller holds the lock. Raises NotReadyError.
+    """
+    local = require_state(directory)
+    seed = seed_addresses(local)[0]
+    for port in members.lost:
+        _require_no_data(directory, local, port)
+    with _as_not_ready(local):
+        async with open_cluster(seed, credentials) as cluster:
+            await _require_copies(cluster, local, members.lost)
+            for port, entry in members.lost.items():
+                _prepare_folder(directory, port, entry.id, seed.port)
+            await _promote_replicas(cluster, members.lost, printer)
+            view = cluster.view
+        new_primaries = _shards_to_restore(view, local, {port: members.lost[port] for port in ports})
+        for port in sorted(ports, key=lambda each: members.lost[each].id not in new_primaries):
+            printer.step(f"Replacing node {port}, whose files are gone")
+            if not local.process_of(port).is_alive():
+                await start_node(directory, require_state(directory), port, credentials)
+            address = Address(local.host, port)
+            for text in await _join(view, address, members.lost[port], new_primaries, credentials):
+                if not any(entry.id[:8] in text for entry in members.lost.values()):
+                    printer.warning(text)
+            (node_directory(directory, port) / REPLACES_FILE).unlink()
+            printer.warning(f"Node {port} had lost its files. A new node has taken its place.")
+    if new_primaries:
+        printer.warning(f"A new shard has no slots yet. Run: {_scale_command(local)}")
+
+
+@contextmanager
+def _as_not_ready(local: LocalCluster) -> Iterator[None]:
+    try:
+        yield
+    except NotReadyError:
+        raise
+    except CliError as failure:
+        details = [*failure.details, f"To try again, run: {_ensure_command(local)}"]
+        raise NotReadyError(f"cannot replace a node whose files are gone: {failure}", details) from None
+
+
+def _require_no_data(directory: Path, local: LocalCluster, port: int) -> None:
+    """Raise NotReadyError if only the node's identity is gone. A full sync would overwrite its data."""
+    node_dir = node_directory(directory, port)
+    storage = Storage.of(node_dir, local.directives, local.include_folder)
+    if (storage.snapshot.exists() or storage.has_aof) and not replaced_id(node_dir):
+        raise NotReadyError(
+            f"node {port} has data, but {storage.nodes_file} is gone",
+            [f"Restore that file, or move {node_dir} away. Then run: {_ensure_command(local)}"],
+        )
+
+
+async def _require_copies(cluster: Cluster, local: LocalCluster, lost: Mapping[int, NodeEntry]) -> None:
+    """Raise CliError unless each primary that is down is a lost one, and has a replica with its data."""
+    await require_down(cluster)
+    poll = poll_from_view(cluster.view, await read_states(cluster))
+    owners = absent_owners(cluster.view)
+    if not owners <= {entry.id for entry in lost.values()}:
+        raise CliError("another primary is down too")
+    if without_copy := {owner for owner in owners if best_replica(poll, poll.members[owner]) is None}:
+        shards = [port for port, entry in lost.items() if {entry.id, entry.primary_id} & without_copy]
+        raise _explain_loss(cluster.seed, local, shards)
+
+
+async def _promote_replicas(cluster: Cluster, lost: Mapping[int, NodeEntry], printer: Printer) -> None:
+    """Let the newest replica of each lost primary take over, and wait until the others follow it."""
+    port_of = {entry.id: port for port, entry in lost.items()}
+    recovery = await plan_recovery(cluster)
+    successors = [node for node in recovery.successors if node.entry.primary_id in port_of]
+    forgotten = [node_id for node_id in recovery.forgotten if node_id in port_of]
+    await apply_recovery(cluster, Recovery(successors, forgotten))
+    for node in successors:
+        former = port_of[node.entry.primary_id or ""]
+        printer.warning(
+            f"Node {node.address.port} takes over from {former}. Any write that it missed is lost."
+        )
+
+    async def follow_successors() -> bool:
+        return not any(node.entry.primary_id in port_of for node in (await cluster.load()).replicas)
+
+    await _wait_until(follow_successors, "a replica still follows the lost primary")
+
+
+def _explain_loss(seed: Address, local: LocalCluster, ports: Collection[int]) -> NotReadyError:
+    return NotReadyError(
+        f"no running node has the keys of node {' and '.join(map(str, ports))}, whose files are gone",
+        [
+            f"If you can restore the files, do so, and run: {_ensure_command(local)}",
+            "Otherwise give up those keys, and rebuild the shard:",
+            "   " + shell_command("fix", seed, "--fix-with-unreachable-primaries", "--yes"),
+            f"   {_ensure_command(local)}",
+            f"   {_scale_command(local)}",
+        ],
+    )
+
+
+def _shards_to_restore(
+    view: Topology, local: LocalCluster, lost: Mapping[int, NodeEntry]
+) -> dict[str, Address]:
+    """Map the IDs of the lost primaries, whose slots `shoal fix` has given away, to their addresses."""
+    missing = max(local.primaries - len(view.primaries), 0)
+    followed = {entry.primary_id for entry in lost.values()}
+    ports = [port for port, entry in lost.items() if entry.is_primary]
+    ports.sort(key=lambda port: lost[port].id not in followed)
+    return {lost[port].id: Address(local.host, port) for port in ports[:missing]}
+
+
+def _prepare_folder(directory: Path, port: int, lost_id: str, seed_port: int) -> None:
+    """Record that this node replaces a lost one. If it has no configuration file, it gets the seed's."""
+    node_dir = node_directory(directory, port)
+    with writing_to(directory):
+        node_dir.mkdir(exist_ok=True)
+        if not (node_dir / SETTINGS_FILE).exists():
+            settings = (node_directory(directory, seed_port) / SETTINGS_FILE).read_bytes()
+            replace_file(node_dir / SETTINGS_FILE, settings, 0o600)
+        replace_file(node_dir / REPLACES_FILE, lost_id.encode())
+
+
+def _choose_primary(
+    lost: NodeEntry, new_primaries: Mapping[str, Address], view: Topology, lost_id: str
+) -> str | None:
+    """Return the primary of a lost node's shard, or None if its replacement is to be that primary."""
+    if lost_id in new_primaries:
+        return None
+    if lost.primary_id in new_primaries:
+        return str(new_primaries[lost.primary_id])
+    successors = (node.id for node in view.primaries if node.entry.slot_bits & lost.slot_bits)
+    return next(successors, None) or primary_for_replacement(view, lost_id)
+
+
+async def _join(
+    view: Topology,
+    address: Address,
+    lost: NodeEntry,
+    new_primaries: Mapping[str, Address],
+    credentials: Credentials,
+) -> list[str]:
+    """Make the empty node a member in place of the lost one. Returns the warnings."""
+    seed = view.nodes[0]
+
+    async def has_joined() -> bool:
+        return not is_alone(await _read(address, credentials))
+
+    async def has_dropped_address() -> bool:
+        views = await for_each(view.nodes, lambda node: _read(node.address, credentials))
+        return not any(each.id == lost.id and each.is_addressable for node in views for each in node.view)
+
+    is_invited = seed.has_single_shard_directive and lost.id in known_ids(seed)
+    if is_invited or seed.is_self_managing:
+        await _wait_until(has_joined, f"{address} has not joined")
+        return []
+    await _wait_until(has_dropped_address, f"the others have not noticed the new node at {address}")
+    quiet = Printer(out=io.StringIO())
+    choose_primary = partial(_choose_primary, lost, new_primaries)
+    add = partial(replace_lost_node, seed.address, address, lost.id, credentials, quiet, choose_primary)
+    try:
+        await add()
+    except ConnectionLostError:  # a durable primary without replicas drops its clients once
+        await add()
+    return quiet.warnings
+
+
+async def _read(address: Address, credentials: Credentials) -> LiveNode:
+    async with connected(address, credentials) as link:
+        return await read_node(link)
+
+
+async def _wait_until(is_done: Callable[[], Awaitable[bool]], failure: str) -> None:
+    deadline = trio.current_time() + START_TIMEOUT
+    while not await is_done():
+        if trio.current_time() > deadline:
+            raise CliError(failure)
+        await trio.sleep(POLL_SECONDS)
+
+
+def _ensure_command(local: LocalCluster) -> str:
+    return f"shoal up --ensure --dir {shlex.quote(local.directory)}"
+
+
+def _scale_command(local: LocalCluster) -> str:
+    return f"shoal scale {local.ports[0]} --primaries {local.primaries}"

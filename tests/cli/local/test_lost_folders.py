@@ -1,0 +1,175 @@
+"""`shoal up` and `shoal restart` replace nodes whose files are gone, and explain what stays down."""
+
+from __future__ import annotations
+
+import shlex
+import shutil
+from functools import partial
+
+import pytest
+import redis
+import trio
+
+from shoal.cli.commands import lost_folders
+from shoal.cli.errors import CliError
+from shoal.cli.local.state import require_state
+from shoal.cli.local.unsaved import is_responsive
+from tests.cli.conftest import HOST, SERVERS, ask, shoal
+from tests.cli.local.local_clusters import Bench, files_in, read_document
+from tests.cli.local.local_clusters import local as local
+from tests.patience import DEADLINE_SECONDS
+
+pytestmark = pytest.mark.processes
+
+ONE_SHARD = ("--primaries", 1, "--replicas", 1)
+KEYS = ("b", "c", "a")
+"""One for each of three shards."""
+
+
+def fill_and_stop(local, *options, password=None):
+    login = ("-a", password) if password else ()
+    local.succeeds("up", "--detach", *login, *options)
+    with redis.RedisCluster(HOST, local.port, password=password) as client:
+        for key in KEYS:
+            client.set(key, key)
+            client.execute_command("WAIT", 1, 30_000, target_nodes=client.get_node_from_key(key))
+    local.succeeds("down")
+
+
+def folder(local, index):
+    return local.directory / str(local.port + index)
+
+
+def roles(local, *login):
+    shown = local.run("status", "--json", *login)
+    assert shown.status == 0, shown
+    return "".join(node["role"][0] for node in shown.document["nodes"])
+
+
+def values(local, password=None):
+    with redis.RedisCluster(HOST, local.port, password=password, decode_responses=True) as client:
+        return tuple(client.get(key) for key in KEYS)
+
+
+@pytest.mark.parametrize("program", SERVERS)
+def test_up_replaces_most_primaries_and_keeps_keys_and_password(local, program, monkeypatch):
+    local.server = program
+    monkeypatch.setattr(local, "run", partial(Bench.run, local))  # in a process, which can start Redis
+    fill_and_stop(local, password="secret")
+    for index in (0, 1, 5):
+        shutil.rmtree(folder(local, index))
+    folder(local, 1).mkdir()
+    started = local.succeeds("up", "--detach", "-a", "secret")
+    assert f"Node {local.port + 3} takes over from {local.port}." in started
+    assert started.count("A new node has taken its place") == 3
+    assert (roles(local, "-a", "secret"), values(local, "secret")) == ("rrpppr", KEYS)
+    assert "wants a password" in shoal("check", local.address(0)).err
+    assert shoal("why", "cluster", local.address(0), "-a", "secret").status == 0
+
+
+@pytest.mark.parametrize("kind", ["--durable", "--single-shard"])
+def test_the_last_copy_of_three_is_enough(local, kind):
+    fill_and_stop(local, "--primaries", 1, kind)
+    for index in (0, 1):
+        shutil.rmtree(folder(local, index))
+    local.succeeds("up", "--ensure")
+    assert (roles(local), values(local)) == ("rrp", KEYS)
+
+
+def test_a_shard_without_a_copy_waits_for_its_files_or_for_consent(local, tmp_path):
+    fill_and_stop(local)
+    kept = folder(local, 1).rename(tmp_path / "kept")
+    shutil.rmtree(folder(local, 4))
+    assert "The nodes keep running" in local.fails("up", "--detach")
+    assert "no running node has the keys" in local.fails("up", "--ensure")
+    kept.rename(folder(local, 1))
+    local.succeeds("up", "--ensure")
+    assert (roles(local), values(local)) == ("ppprrr", KEYS)
+
+    local.succeeds("down")
+    for index in (1, 4):
+        shutil.rmtree(folder(local, index))
+    refusal = local.run("up", "--detach")
+    for line in refusal.err.splitlines():
+        if line.strip().startswith("shoal "):
+            assert shoal(*shlex.split(line)[1:]).status == 0, line
+    assert (roles(local), values(local)) == ("ppprrr", ("b", None, "a"))
+
+
+def test_restart_replaces_a_node_and_finishes_an_interrupted_replacement(local, monkeypatch):
+    async def fail(*_):
+        raise CliError("interrupted")
+
+    fill_and_stop(local, *ONE_SHARD)
+    shutil.rmtree(folder(local, 0))
+    assert "all other nodes must run" in local.on_node("restart", 0).err
+    assert local.on_node("restart", 1).status == 0
+    with monkeypatch.context() as patch:
+        patch.setattr(lost_folders, "replace_lost_node", fail)
+        assert "interrupted" in local.on_node("restart", 0).err
+    assert local.on_node("restart", 0).status == 0
+    local.succeeds("up", "--ensure")
+    assert (roles(local), local.ask("DBSIZE")) == ("rp", len(KEYS))
+    assert len(local.ask("CLUSTER NODES")) == 2
+
+
+def test_data_without_an_identity_is_not_overwritten(local):
+    fill_and_stop(local, *ONE_SHARD)
+    (folder(local, 0) / "nodes.conf").unlink()
+    before = files_in(folder(local, 0))
+    assert f"node {local.port} has data, but" in local.fails("up", "--detach")
+    assert files_in(folder(local, 0)) == before
+
+    local.succeeds("down")
+    for index in (0, 1):
+        shutil.rmtree(folder(local, index))
+    assert "the files of all nodes are gone" in local.fails("up", "--detach")
+
+
+def test_restart_keeps_the_only_copy_in_memory(local):
+    local.succeeds("up", "--detach", "--primaries", 1, "--replicas", 0)
+    shutil.rmtree(folder(local, 0))
+    assert "shoal backup" in local.on_node("restart").err
+    assert local.ask("PING")
+
+
+def test_a_stalled_cluster_is_explained_and_keeps_running(local, monkeypatch):
+    fill_and_stop(local, *ONE_SHARD)
+    monkeypatch.setattr("shoal.cli.local.startup._until_stalled", stall_once_all_answer)
+    for options in (("--detach", "--", "--masteruser", "nobody", "--masterauth", "wrong"), ("--ensure",)):
+        failed = local.run("up", *options)
+        assert (failed.status, "made no progress" in failed.err) == (1, True)
+        assert f"[ERR] {local.address(1)} " in failed.out and "masterauth" in failed.out
+    assert len(require_state(local.directory).alive) == 2
+    assert "--masteruser" in require_state(local.directory).directives
+
+
+async def stall_once_all_answer(addresses, *_):
+    for address in addresses:
+        while True:
+            if await is_responsive(address):
+                break
+            await trio.sleep(0.05)
+
+
+def test_in_the_foreground_it_leaves_the_lock_to_the_remedies_and_ends_with_1(local):
+    fill_and_stop(local, *ONE_SHARD)
+    (folder(local, 1) / "nodes.conf").unlink()
+    with local.start_in_foreground() as process:
+        try:
+            assert not read_document(process)["ok"]
+            shutil.rmtree(folder(local, 1))
+            local.succeeds("up", "--ensure")
+            assert ask(local.address(1), "DBSIZE") == len(KEYS)
+        finally:
+            process.terminate()
+        assert process.wait(DEADLINE_SECONDS) == 1
+    assert not require_state(local.directory).alive
+
+
+def test_scale_names_the_way_around_a_dead_replica(local):
+    local.succeeds("up", "--detach", *ONE_SHARD)
+    local.on_node("kill", 1)
+    advice = local.fails("scale", "--replicas", 0).partition("shoal del-node ")[2]
+    assert shoal("del-node", *advice.split()).status == 0
+    local.succeeds("scale", "--replicas", 0)
