@@ -132,15 +132,14 @@ class Banner:
 
     def _result(self, cluster: LocalCluster, seconds: float, start: Start) -> str:
         what = cluster.kind if cluster.standalone else f"cluster of {count(len(self.view.nodes), 'node')}"
+        ready = f"A {what} is ready after {seconds:.1f} s."
         if start == "new":
-            return f"A {what} is ready after {seconds:.1f} s."
+            return ready
         if cluster.standalone:
             keys = sum(keys_by_database(self.info).values())
         else:
             keys = sum(node.keys for node in self.view.primaries)
-        if start == "resumed":
-            return f"Resumed a {what} with {count(keys, 'key')} in {seconds:.1f} s."
-        return f"A {what} with {count(keys, 'key')} is ready."
+        return f"{ready} {'Resumed with' if start == 'resumed' else 'It has'} {count(keys, 'key')}."
 
     def _print_summary(
         self, cluster: LocalCluster, directory: Path, printer: Printer, *, start: Start, is_detached: bool

@@ -13,9 +13,10 @@ import pytest
 import shoal
 from tests.cli.transcripts import GUIDES, blocks, commands, follow, matches
 
+FIRST_GUIDES = ("installation.md", "tour.md", "clients.md", "coming-from.md", "move-slots.md")
 SELF_CONTAINED = sorted(
     {page.name for page in GUIDES.glob("*.md") if "```console" in page.read_text()}
-    - {"coming-from.md", "compose.md"}
+    - {*FIRST_GUIDES, "compose.md"}
 )
 OPERATIONS = GUIDES.parent / "operations"
 SESSIONS = ("failover guarantees", "monitoring shared-state", "persistence")
@@ -28,27 +29,39 @@ LEFT_OUT = re.compile(
 )
 
 
+def readme_session() -> str:
+    """Return the README without its two commands that install, which .ci/readme runs."""
+    page = (GUIDES.parents[1] / "README.md").read_text()
+    first_command, test_command, *_ = (block for language, block in blocks(page) if language == "console")
+    start = first_command.rpartition("&&")[2].strip()
+    return page.replace(first_command, f"$ {start} --detach\n").replace(test_command, "")
+
+
 @pytest.mark.processes
 @pytest.mark.smoke
 def test_the_readme_shows_a_redirect_a_reshard_and_a_failover(tmp_path: Path) -> None:
-    """Runs the session on the first command's cluster. .ci/readme runs the two commands that install."""
-    page = (GUIDES.parents[1] / "README.md").read_text()
-    first_command, _, *session = (block for language, block in blocks(page) if language == "console")
-    start = first_command.rpartition("&&")[2].strip()
-    assert "shoal kill" in session[-1]
-    follow(f"```console\n$ {start} --detach\n{''.join(session)}```", tmp_path)
+    assert "$ shoal kill" in readme_session()
+    assert follow(readme_session(), tmp_path) == []
+
+
+@pytest.mark.processes
+def test_a_reader_follows_the_readme_and_then_the_first_guides_in_one_home(tmp_path: Path) -> None:
+    pages = [readme_session(), *((GUIDES / name).read_text() for name in FIRST_GUIDES)]
+    with shoal.Server() as old:  # the reader of coming-from.md has one
+        assert follow("".join(pages), tmp_path, {6400: old.port}) == []
+
+
+def test_a_guide_says_how_to_remove_an_earlier_cluster_before_it_starts_its_own() -> None:
+    parts = (page.read_text().partition("\n$ shoal up --plain") for page in GUIDES.glob("*.md"))
+    introductions = [before for before, start, _ in parts if start]
+    assert introductions
+    assert [text[:30] for text in introductions if "`shoal down --delete 7000`" not in text] == []
 
 
 @pytest.mark.processes
 @pytest.mark.parametrize("name", SELF_CONTAINED)
 def test_a_guide_works_from_start_to_end(name: str, tmp_path: Path) -> None:
     assert follow((GUIDES / name).read_text(), tmp_path) == []
-
-
-@pytest.mark.processes
-def test_a_reader_comes_with_tests_and_a_running_server(tmp_path: Path) -> None:
-    with shoal.Server() as old:
-        follow((GUIDES / "coming-from.md").read_text(), tmp_path, {6400: old.port})
 
 
 @pytest.mark.processes

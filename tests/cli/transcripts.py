@@ -24,7 +24,7 @@ _PATIENCE_MS = 30_000
 _WATCHES = re.compile(r"(^|exec \S+ )shoal (why|events|logs|check .*--strict)|CLUSTER INFO|INFO replication")
 """These only read. A reader repeats them until the cluster has finished a change."""
 
-_DIFFERS_IN_A_PIPE = re.compile(r"shoal (reshard|rebalance|why)\b")
+_DIFFERS_IN_A_PIPE = re.compile(r"shoal (up|reshard|rebalance|why)\b")
 """The pages show what these print on a terminal."""
 
 _FURTHER_PORT = re.compile(r"\w-port (\d+)")

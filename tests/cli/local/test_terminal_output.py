@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import os
 import shlex
 
 import pytest
 import redis
 
-from tests.cli.conftest import HOST, ask, eventually, shoal
-from tests.cli.local.terminals import on_terminal
+from tests.cli.conftest import HOST, ask, eventually, shoal, shoal_command
+from tests.cli.terminals import COLUMNS, on_terminal
 from tests.ports import free_ports
 
 pytestmark = pytest.mark.processes
@@ -25,10 +26,19 @@ def port(tmp_path, monkeypatch):
     shoal("down", "--delete", first)
 
 
+def show(*arguments, status=0, **variables):
+    """Return the lines that a command shows. None may wrap, unless it names the test's long folder."""
+    screen = on_terminal(shoal_command(*arguments), environment=os.environ | variables)
+    assert screen.status == status, screen.lines
+    folder = os.environ["XDG_STATE_HOME"]
+    assert [line for line in screen.lines if len(line) > COLUMNS and folder not in line] == []
+    return screen.lines
+
+
 def up(port, *options, **variables):
     if "--plain" in options:
         options = (*options, "--plain-port", free_ports(9)[0])
-    lines = on_terminal("up", "--ensure", "--port", port, *options, **variables)
+    lines = show("up", "--ensure", "--port", port, *options, **variables)
     assert len(lines) <= MOST_ROWS
     return lines
 
@@ -50,15 +60,15 @@ def test_a_cluster_shows_a_line_for_each_client_and_says_when_it_resumes(port):
     with redis.from_url(labeled(lines)["Job queues"].split()[0]) as queues:
         assert queues.msetnx({"a": 1, "b": 2})
     assert "broker_url" in shoal(*shlex.split(labeled(lines)["Celery, Django"])[1:]).out
-    assert up(port)[0] == "[OK] A cluster of 6 nodes with 3 keys is ready."
+    assert up(port)[0].endswith(" s. It has 3 keys.")
     assert shoal("down").status == 0
-    assert on_terminal("status", status=1)[-2] == "The cluster is stopped. Start it with:"
-    assert up(port)[0].startswith("[OK] Resumed a cluster of 6 nodes with 3 keys in")
+    assert show("status", status=1)[-2] == "The cluster is stopped. Start it with:"
+    assert up(port)[0].endswith(" s. Resumed with 3 keys.")
 
     assert shoal("reshard", "--ranges", 12714, "--to", port + 1, "--yes").status == 0
     assert shoal("kill", port + 1).status == 0
     eventually(lambda: ask(f"{HOST}:{port + 4}", "INFO")["role"] == "master", "the replica takes over")
-    shown = on_terminal("status", status=1)
+    shown = show("status", status=1)
     assert "5460 in 2 ranges" in shown[3]
     assert shown[7].endswith("/0")
     assert f"{HOST}:{port + 1} is not running; start it with shoal restart {port + 1}" in shown
