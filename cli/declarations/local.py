@@ -22,7 +22,7 @@ from shoal.cli.console.argument_values import (
 )
 from shoal.cli.console.output import Printer, escape
 from shoal.cli.console.terminal import print_stderr
-from shoal.cli.declarations.command import Command, Work, bind_options
+from shoal.cli.declarations.command import Command, Subparsers, Work, bind_options
 from shoal.cli.declarations.shared_options import (
     add_emulate_option,
     add_move_options,
@@ -112,7 +112,11 @@ class Up(Command):
             help="port of the first node (default 7000; 0: free ports)",
         )
         _add_directory(parser)
+
+    def add_to(self, commands: Subparsers) -> ArgumentParser:
+        parser = super().add_to(commands)
         parser.set_defaults(password=None)  # so that `prepare` can tell -a from REDISCLI_AUTH
+        return parser
 
     def prepare(self, options: Namespace) -> None:
         from shoal.cli.local.choice import UpRequest, choose_port
