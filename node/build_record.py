@@ -91,9 +91,14 @@ def checksums(root: str) -> str:
     return "".join(lines)
 
 
+def was_attempted(root: str = os.path.dirname(__file__)) -> bool:
+    """Whether the installation has tried to build the modules. With SHOAL_PURE, it has not."""
+    return os.path.exists(f"{root}/{RECORD}")
+
+
 def why_unusable(root: str = os.path.dirname(__file__)) -> str | None:
     """Why the compiled modules cannot be used, or None if they can."""
-    if not os.path.exists(f"{root}/{RECORD}"):
+    if not was_attempted(root):
         return "the compiled modules were not built for this Python"
     try:
         with open(f"{root}/{RECORD}", encoding="utf-8", errors="replace") as file:

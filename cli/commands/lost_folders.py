@@ -21,7 +21,7 @@ from shoal.cli.commands.create import replace_lost_node
 from shoal.cli.console.output import Printer
 from shoal.cli.diagnosis.reachability import best_replica
 from shoal.cli.errors import CliError, ConnectionLostError
-from shoal.cli.local.membership import Membership, replaced_id, seed_addresses
+from shoal.cli.local.membership import Membership, mark_lost, seed_addresses
 from shoal.cli.local.single_nodes import start_node
 from shoal.cli.local.startup import START_TIMEOUT, NotReadyError
 from shoal.cli.local.state import (
@@ -59,15 +59,14 @@ async def replace_lost_nodes(
     with _as_not_ready(local):
         async with open_cluster(seed, credentials) as cluster:
             await _require_copies(cluster, local, members.lost)
-            for port, entry in members.lost.items():
-                _prepare_folder(directory, port, entry.id, seed.port)
+            mark_lost(directory, members)
             await _promote_replicas(cluster, members.lost, printer)
             view = cluster.view
         new_primaries = _shards_to_restore(view, local, {port: members.lost[port] for port in ports})
         for port in sorted(ports, key=lambda each: members.lost[each].id not in new_primaries):
             printer.step(f"Replacing node {port}, whose files are gone")
             if not local.process_of(port).is_alive():
-                await start_node(directory, require_state(directory), port, credentials)
+                await _start_empty(directory, port, seed.port, credentials)
             address = Address(local.host, port)
             for text in await _join(view, address, members.lost[port], new_primaries, credentials):
                 if not any(entry.id[:8] in text for entry in members.lost.values()):
@@ -93,7 +92,7 @@ def _require_no_data(directory: Path, local: LocalCluster, port: int) -> None:
     """Raise NotReadyError if only the node's identity is gone. A full sync would overwrite its data."""
     node_dir = node_directory(directory, port)
     storage = Storage.of(node_dir, local.directives, local.include_folder)
-    if (storage.snapshot.exists() or storage.has_aof) and not replaced_id(node_dir):
+    if (storage.snapshot.exists() or storage.has_aof) and not storage.nodes_file.exists():
         raise NotReadyError(
             f"node {port} has data, but {storage.nodes_file} is gone",
             [f"Restore that file, or move {node_dir} away. Then run: {_ensure_command(local)}"],
@@ -155,15 +154,13 @@ def _shards_to_restore(
     return {lost[port].id: Address(local.host, port) for port in ports[:missing]}
 
 
-def _prepare_folder(directory: Path, port: int, lost_id: str, seed_port: int) -> None:
-    """Record that this node replaces a lost one. If it has no configuration file, it gets the seed's."""
-    node_dir = node_directory(directory, port)
-    with writing_to(directory):
-        node_dir.mkdir(exist_ok=True)
-        if not (node_dir / SETTINGS_FILE).exists():
-            settings = (node_directory(directory, seed_port) / SETTINGS_FILE).read_bytes()
-            replace_file(node_dir / SETTINGS_FILE, settings, 0o600)
-        replace_file(node_dir / REPLACES_FILE, lost_id.encode())
+async def _start_empty(directory: Path, port: int, seed_port: int, credentials: Credentials) -> None:
+    """Start a node without data. If it has no configuration file, it gets the seed's."""
+    settings = node_directory(directory, port) / SETTINGS_FILE
+    if not settings.exists():
+        with writing_to(directory):
+            replace_file(settings, (node_directory(directory, seed_port) / SETTINGS_FILE).read_bytes(), 0o600)
+    await start_node(directory, require_state(directory), port, credentials)
 
 
 def _choose_primary(
@@ -172,8 +169,8 @@ def _choose_primary(
     """Return the primary of a lost node's shard, or None if its replacement is to be that primary."""
     if lost_id in new_primaries:
         return None
-    if lost.primary_id in new_primaries:
-        return str(new_primaries[lost.primary_id])
+    if new_primary := new_primaries.get(lost.primary_id or ""):
+        return str(new_primary)
     successors = (node.id for node in view.primaries if node.entry.slot_bits & lost.slot_bits)
     return next(successors, None) or primary_for_replacement(view, lost_id)
 

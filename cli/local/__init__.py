@@ -18,7 +18,7 @@
 - hosts.py: the address that nodes listen on and announce, and its change.
 - failed_start.py: making a folder new again after its first start has failed.
 - storage.py, storage_switch.py: keeping a node's data when its persistence changes.
-- membership.py: which nodes belong to the cluster now.
+- membership.py: which nodes belong to the cluster now, and which have lost their files.
 - folders.py: which files belong to the tool.
 - log_files.py: reading and merging the nodes' logs.
 - descriptions.py, client_settings.py: parts of the banner that other commands print too.

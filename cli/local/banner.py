@@ -39,6 +39,7 @@ from shoal.cli.topology.durability import durable_replicas
 from shoal.cli.topology.info_fields import keys_by_database
 from shoal.cli.topology.reports import describe_local, slots_or_primary
 from shoal.cli.topology.views import LiveNode, Topology
+from shoal.node import build_record
 
 Start = Literal["new", "resumed", "running"]
 """Whether `shoal up` has created the server, started it from its files, or found it running."""
@@ -145,8 +146,7 @@ class Banner:
         self, cluster: LocalCluster, directory: Path, printer: Printer, *, start: Start, is_detached: bool
     ) -> None:
         """Print what a user at a terminal needs next."""
-        is_pure_on_request = os.environ.get("SHOAL_PURE", "") not in ("", "0")
-        if self._implementation == "python" and start == "new" and not is_pure_on_request:
+        if self._implementation == "python" and start == "new" and not _is_pure_on_purpose():
             printer.line("Shoal runs in pure Python, which is several times slower. shoal logs says why.")
         printer.line()
         _, is_alone = _find_by_default(directory)
@@ -316,6 +316,11 @@ def _print_table(
         if metrics := metrics_port(cluster, cluster.directives, address.port):
             rows[-1].append(f"http://{Address(cluster.host, metrics)}/metrics")
     printer.table(header, rows)
+
+
+def _is_pure_on_purpose() -> bool:
+    """Whether SHOAL_PURE is set, or was when Shoal was installed."""
+    return os.environ.get("SHOAL_PURE", "") not in ("", "0") or not build_record.was_attempted()
 
 
 def _plain_address(cluster: LocalCluster) -> Address | None:

@@ -116,7 +116,7 @@ def move_nodes(directory: Path, old: LocalCluster, host: str, announced: str, me
     if announced == old.host:
         raise CliError(f"the nodes would still announce {announced}; add -- --{ANNOUNCE} NEW-ADDRESS")
     ip = announced if is_ip(announced) else socket.getaddrinfo(host, None, family_of(host))[0][4][0]
-    ids = {each.encode() for each in members.ids.values()}
+    ids = {each.encode() for each in members.listed_ids.values()}
 
     def moved(line: re.Match[bytes]) -> bytes:
         return b"%b %b%b" % (line[1], str(ip).encode(), line[2]) if line[1] in ids else line[0]

@@ -10,9 +10,10 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 
+from shoal.cli.atomic_files import replace_file
 from shoal.cli.errors import CliError
 from shoal.cli.local.directives import effective_values
-from shoal.cli.local.state import CONFIG_FILE, REPLACES_FILE, LocalCluster, node_directory
+from shoal.cli.local.state import CONFIG_FILE, REPLACES_FILE, LocalCluster, node_directory, writing_to
 from shoal.cli.local.storage import Storage
 from shoal.cli.network.addresses import Address
 from shoal.cli.topology.views import NodeEntry, parse_cluster_nodes
@@ -29,6 +30,11 @@ class Membership:
     """The members that the tool did not start."""
     lost: Mapping[int, NodeEntry]
     """The members whose nodes.conf was lost and that have yet to be replaced, as their peers list them."""
+
+    @property
+    def listed_ids(self) -> dict[int, str]:
+        """The IDs under which the members know each port, also that of a lost node."""
+        return {**self.ids, **{port: entry.id for port, entry in self.lost.items()}}
 
     @property
     def intact(self) -> Membership:
@@ -85,7 +91,7 @@ def _find_lost(
     for port in outsiders:
         node_dir = node_directory(directory, port)
         storage = Storage.of(node_dir, cluster.directives, cluster.include_folder)
-        if former_id := replaced_id(node_dir):  # the members may have dropped its address, or its ID too
+        if former_id := _replaced_id(node_dir):  # the members may have dropped its address, or its ID too
             forgotten = NodeEntry(former_id, cluster.host, port, 0, frozenset(), None, 0, connected=False)
             lost[port] = by_id.get(former_id, forgotten)
         elif port in by_port and not (storage.nodes_file.exists() or cluster.process_of(port).is_alive()):
@@ -93,7 +99,16 @@ def _find_lost(
     return lost
 
 
-def replaced_id(node_dir: Path) -> str | None:
+def mark_lost(directory: Path, members: Membership) -> None:
+    """Record the ID of each lost node in its folder, before its address changes or is taken."""
+    with writing_to(directory):
+        for port, entry in members.lost.items():
+            node_dir = node_directory(directory, port)
+            node_dir.mkdir(exist_ok=True)
+            replace_file(node_dir / REPLACES_FILE, entry.id.encode())
+
+
+def _replaced_id(node_dir: Path) -> str | None:
     """Return the ID of the lost node that this one has begun to replace."""
     try:
         return read_text(node_dir / REPLACES_FILE).strip()

@@ -22,7 +22,7 @@ from shoal.cli.atomic_files import replace_file, sync_folder
 from shoal.cli.errors import CliError
 from shoal.cli.local.directives import effective_values
 from shoal.cli.local.folders import require_unused
-from shoal.cli.local.membership import read_membership
+from shoal.cli.local.membership import mark_lost, read_membership
 from shoal.cli.local.settings import change_settings
 from shoal.cli.local.state import (
     LOG_FILE,
@@ -54,6 +54,7 @@ def shift_ports(cluster: LocalCluster, shift: int) -> LocalCluster:
 def change_ports(directory: Path, old: LocalCluster, new: LocalCluster) -> None:
     """Move the stopped nodes to the ports of `new`. The caller holds the lock."""
     require_unused(directory, set(new.ports) - set(old.ports))
+    mark_lost(directory, read_membership(directory, old))
     staging = directory / _STAGING_FOLDER
     with writing_to(directory):
         staging.mkdir()
@@ -74,13 +75,13 @@ def finish_port_change(directory: Path) -> None:
         sync_folder(directory)  # no folder may get its new name on disk before cluster.json does
         for position, port in enumerate(cluster.ports):
             _rename_if_present(staging / str(position), node_directory(directory, port))
-        ids = read_membership(directory, cluster).ids
-        ports = {node_id.encode(): port for port, node_id in ids.items()}
+        members = read_membership(directory, cluster)
+        ports = {node_id.encode(): port for port, node_id in members.listed_ids.items()}
         for port in cluster.ports:
             node_dir = node_directory(directory, port)
             if "logfile" in effective_values(node_dir, ()):  # CONFIG REWRITE has saved the folder's old name
                 change_settings(node_dir / SETTINGS_FILE, {"dir": ".", "logfile": LOG_FILE})
-            if port in ids:
+            if port in members.ids:
                 _write_ports(
                     Storage.of(node_dir, cluster.directives, cluster.include_folder).nodes_file, ports
                 )

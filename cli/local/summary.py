@@ -32,8 +32,9 @@ def client_lines(
     if cluster.standalone:
         lines["Any client"] = plain_client(seed)
     elif shard := view.single_shard:
-        sentinel = f'redis.Sentinel([("{seed.host}", {seed.port})]{", ..." * bool(options)})'
-        lines["Sentinel client"] = f'{sentinel}.master_for("{shard.sentinel_name}")'
+        name = shard.sentinel_name
+        code = f'redis.Sentinel([("{seed.host}", {seed.port})]).master_for("{name}")'
+        lines["Sentinel client"] = f"{seed}, for the name {name}" if options else code  # code would wrap
     else:
         lines["Cluster client"] = f'redis.RedisCluster("{seed.host}", {seed.port}{options})'
     if port := url_port(cluster, cluster.directives):
@@ -69,7 +70,7 @@ def next_steps(
         dashboard = f"shoal dashboard{address}"
     stop = f"shoal down{address}" if is_detached else "Ctrl-C"
     return {
-        "Celery, Django": f"shoal status{address} --clients{login}",
+        "TLS settings" if cluster.tls else "Celery, Django": f"shoal status{address} --clients{login}",
         "Shell": shell + login,
         "Dashboard": dashboard + login,
         "Stop": f"{stop} (keeps the data)",

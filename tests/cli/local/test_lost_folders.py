@@ -18,6 +18,7 @@ from tests.cli.conftest import HOST, SERVERS, ask, shoal
 from tests.cli.local.local_clusters import Bench, files_in, read_document
 from tests.cli.local.local_clusters import local as local
 from tests.patience import DEADLINE_SECONDS
+from tests.ports import free_ports
 
 pytestmark = pytest.mark.processes
 
@@ -111,6 +112,14 @@ def test_restart_replaces_a_node_and_finishes_an_interrupted_replacement(local, 
     local.succeeds("up", "--ensure")
     assert (roles(local), local.ask("DBSIZE")) == ("rp", len(KEYS))
     assert len(local.ask("CLUSTER NODES")) == 2
+
+
+def test_a_cluster_with_a_lost_node_moves_to_other_ports(local):
+    fill_and_stop(local, *ONE_SHARD)
+    shutil.rmtree(folder(local, 0))
+    local.port = free_ports(2)[0]
+    local.succeeds("up", "--detach")
+    assert (roles(local), values(local)) == ("rp", KEYS)
 
 
 def test_data_without_an_identity_is_not_overwritten(local):
