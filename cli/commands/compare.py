@@ -11,13 +11,13 @@ from shoal.cli.errors import CliError, ReplyError
 from shoal.cli.migration.progress import progress_for
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import CALL_TIMEOUT, Credentials
-from shoal.cli.transfer.comparison import Kind
 from shoal.cli.transfer.coverage import warn_of_no_key
 from shoal.cli.transfer.dataset import Dataset
 from shoal.cli.transfer.scan import count_matching
 from shoal.cli.transfer.selection import Selection
 from shoal.cli.transfer.sources import open_source
 from shoal.cli.transfer.verifier import Finding, Findings, list_unmatched, verify
+from shoal.cli.values.comparison import Kind
 
 _OBVIOUS_DIFFERENCES = 10
 """So many need no summary."""

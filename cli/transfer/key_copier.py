@@ -25,7 +25,7 @@ from shoal.cli.errors import ReplyError
 from shoal.cli.network.client import Command
 from shoal.cli.tasks import with_grace_period
 from shoal.cli.transfer.change_filter import ChangeFilter
-from shoal.cli.transfer.comparison import Comparison, Kind
+from shoal.cli.transfer.comparison import Comparison
 from shoal.cli.transfer.conflicts import Conflicts, Replace
 from shoal.cli.transfer.copy_digests import copy_digest, may_be_hyperloglog
 from shoal.cli.transfer.dataset import Batch, Dataset, Value
@@ -35,6 +35,7 @@ from shoal.cli.transfer.lineage import Lineage
 from shoal.cli.transfer.payload_writer import PayloadWriter
 from shoal.cli.transfer.staging import STAGED_TYPES, CannotStageError, Stager
 from shoal.cli.values.chunks import CHUNKED_TYPES
+from shoal.cli.values.comparison import Kind
 from shoal.cli.values.fingerprints import UNKNOWN, payload_digest
 
 GRACE_SECONDS = 3.0

@@ -10,7 +10,7 @@ from shoal.cli.errors import CliError, ReplyError
 from shoal.cli.network.client import Command
 from shoal.cli.topology.discovery import expect_integer
 from shoal.cli.transfer.arrivals import Arrivals
-from shoal.cli.transfer.comparison import Comparison, Kind
+from shoal.cli.transfer.comparison import Comparison
 from shoal.cli.transfer.conflicts import Conflicts
 from shoal.cli.transfer.dataset import Batch, Dataset, Value
 from shoal.cli.transfer.payload_writer import PayloadWriter, refusal
@@ -18,6 +18,7 @@ from shoal.cli.transfer.pipeline import run_pipeline
 from shoal.cli.transfer.router import process_of
 from shoal.cli.transfer.scan import KeyLists, scan
 from shoal.cli.transfer.staging import Stager
+from shoal.cli.values.comparison import Kind
 from shoal.cluster.slot_sets import ALL_SLOTS
 from shoal.cluster.slots import key_slot
 

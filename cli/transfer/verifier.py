@@ -16,12 +16,13 @@ from typing import NamedTuple
 import trio
 
 from shoal.cli.migration.progress import ProgressDisplay
-from shoal.cli.transfer.comparison import Comparison, Difference, Kind
+from shoal.cli.transfer.comparison import Comparison
 from shoal.cli.transfer.dataset import Batch, Dataset
 from shoal.cli.transfer.pipeline import run_pipeline
 from shoal.cli.transfer.scan import scan
 from shoal.cli.transfer.scratch import open_scratch_database
 from shoal.cli.transfer.selection import Selection
+from shoal.cli.values.comparison import Difference, Kind
 
 _RECHECK_PAUSES_SECONDS = (0.5, 0.5, 1.0, 2.0)
 _KEYS_LISTED = 1000

@@ -31,13 +31,17 @@ async def read_chunked_digest(link: KeyClient, key: bytes) -> str:
     return await read_digest(link, key)
 
 
-async def read_any_digest(link: KeyClient, key: bytes, type_name: bytes) -> str:
-    """Return a digest that is the same for equal values on all servers. Raises ReplyError."""
+async def read_any_digest(link: KeyClient, key: bytes, type_name: bytes, *, is_exact: bool = False) -> str:
+    """Return a digest that is the same for equal values on all servers. Raises ReplyError.
+
+    With `is_exact`, a module's value is hashed by its payload, which also has what no command shows.
+    """
     if type_name in CHUNKED_TYPES:
         return await read_digest(link, key)
     value = _ValueHasher(link, key)
+    readers = _CORE_READERS if is_exact else _CORE_READERS | _MODULE_READERS
     try:
-        await _READERS.get(type_name, _read_payload)(value)
+        await readers.get(type_name, _read_payload)(value)
     except (AttributeError, LookupError, RecursionError, TypeError, ValueError) as problem:
         raise ReplyError("something other than a value of that type") from problem
     return value.digest.hexdigest()
@@ -158,9 +162,12 @@ def _fields(reply: list[Any]) -> dict[bytes, Any]:
     return dict(zip(reply[::2], reply[1::2], strict=True))
 
 
-_READERS: dict[bytes, Callable[[_ValueHasher], Awaitable[None]]] = {
+_Readers = dict[bytes, Callable[[_ValueHasher], Awaitable[None]]]
+_CORE_READERS: _Readers = {
     STREAM: _read_stream,
     b"array": _read_array,
+}
+_MODULE_READERS: _Readers = {
     DOCUMENT: _read_json,
     b"TSDB-TYPE": _read_time_series,
     b"TopK-TYPE": _read_top_k,

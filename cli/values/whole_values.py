@@ -73,14 +73,6 @@ def _items(reply: Reply) -> list[Reply]:
     return reply
 
 
-def _payload(reply: Reply) -> object:
-    from shoal.cli.values.module_payloads import module_digest  # it loads slowly, and is rarely needed
-
-    if not isinstance(reply, bytes):
-        raise TypeError("no payload")
-    return module_digest(reply) or reply
-
-
 class TypeReader(NamedTuple):
     """How to read a whole value of one type."""
 
@@ -102,7 +94,9 @@ _READERS = {
         "XLEN", _MOST_ELEMENTS, lambda key: ("XINFO", "STREAM", key, "FULL", "COUNT", 0), _stream
     ),
 }
-_ANY_TYPE = TypeReader("EXISTS", 1, lambda key: ("DUMP", key), _payload)
+WHOLE_TYPES = _READERS.keys() - {b"array"}
+"""The types of which `normalize` returns all. An array also has a cursor."""
+_ANY_TYPE = TypeReader("EXISTS", 1, lambda key: ("DUMP", key))
 """For the other types, such as a module's."""
 
 

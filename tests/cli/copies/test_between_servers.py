@@ -11,7 +11,7 @@ import pytest
 from shoal.cli.transfer import clock, dataset, verifier
 from shoal.cli.transfer.comparison import Comparison
 from shoal.cli.transfer.importer import Importer
-from shoal.cli.values import chunks
+from shoal.cli.values import chunks, comparison
 from tests.cli.conftest import shoal
 from tests.peers import REDIS7_SERVER, STACK88_SERVER, VALKEY9_SERVER, needs
 from tests.processes.nodes import Node, running_cluster, running_node
@@ -148,6 +148,7 @@ def differences(a: Node, b: Node, *options: str) -> dict[str, str]:
 def read_in_chunks(monkeypatch) -> None:
     monkeypatch.setattr(dataset, "_BATCH_BYTES", 2000)
     monkeypatch.setattr(dataset, "_LARGE_BYTES", 2000)
+    monkeypatch.setattr(comparison, "PIPELINE_BYTES", 2000)
     monkeypatch.setattr(chunks, "_CHUNK_BYTES", 1500)
 
 
@@ -381,8 +382,8 @@ def test_large_values_are_never_read_whole(servers, monkeypatch):
 
 
 def test_keys_that_change_meanwhile_are_compared_again(servers, monkeypatch):
-    async def compare_and_write(comparison, keys):
-        found = await compare_keys(comparison, keys)
+    async def compare_and_write(*arguments):
+        found = await compare_keys(*arguments)
         a.ask("INCR", "hot")
         b.ask("MSET", "late", 1, "new", 1)
         return found

@@ -13,6 +13,8 @@ from shoal.node.persistence.rdb_primitives import compressed_head, encode_string
 class Holder:
     """A node whose value is a string and a number."""
 
+    address = "holder"
+
     def __init__(self, string, number=1):
         payload = seal(b"\7%b\5%b\2%c\0" % (encode_id("MBbloom--", 4), string, number))
         self._replies = {"TYPE": b"MBbloom--", "PTTL": -1, "EXISTS": 1, "DUMP": payload}
@@ -20,7 +22,7 @@ class Holder:
     def accept_large_replies(self):
         pass
 
-    async def call_many(self, commands):
+    async def call_many(self, commands, **_):
         return [self._replies.get(name) for name, *_ in commands]
 
 

@@ -89,8 +89,8 @@ def test_a_key_that_expires_during_the_comparison_is_no_conflict(cluster: list[s
     twin = half_move(cluster, 3)
     twin.unmark(0, SLOT)
     twin.node(0, "SET", KEYS[0], "old")
-    compare_lengths = value_comparison._compare_lengths
-    monkeypatch.setattr(value_comparison, "_compare_lengths", expire_and_compare_lengths)
+    compare_lengths = value_comparison._Node.estimate_sizes
+    monkeypatch.setattr(value_comparison._Node, "estimate_sizes", expire_and_compare_lengths)
     fixed = shoal("fix", cluster[0], "--yes", "--json")
     assert (fixed.status, fixed.document["conflicts"]) == (0, [])
 

@@ -131,3 +131,12 @@ def test_what_the_user_may_not_read_counts_as_different(ends, denied, hidden, vi
     for address in ends:
         ask(address, "ACL", "SETUSER", "default", denied)
     assert (list(fix(ends)), count_keys(ends)) == (["key"], 2)
+
+
+def test_a_cached_count_is_no_difference_but_a_delivery_time_or_a_hidden_setting_is(ends):
+    pending = "XADD @ 1-1 f v; XGROUP CREATE @ g 0; XCLAIM @ g c 0 1-1 FORCE TIME "
+    series = "TS.ADD @ 1 1 DUPLICATE_POLICY "
+    hidden = {"visitors": "PFADD @ a b", "stream": pending + "1000", "series": series + "MIN"}
+    visible = {"visitors": "PFADD @ a b; PFCOUNT @", "stream": pending + "2000", "series": series + "MAX"}
+    leave_two_copies(ends, hidden, visible, 0)
+    assert fix(ends).keys() == {"stream", "series"}
