@@ -12,6 +12,7 @@ from argparse import REMAINDER, Action, ArgumentParser, ArgumentTypeError
 from collections.abc import Sequence
 
 from shoal.cli.console.argument_values import OMITTED_SEED, SeedAction, one_server
+from shoal.cli.console.repeated_options import command_parser
 from shoal.cli.network.addresses import DEFAULT_PORT, LOCAL_HOST, Seeds, is_host, parse_address
 
 ADDRESS = re.compile(r"\w+://.*|([^/]*[:,])?\d{1,5}")
@@ -107,7 +108,9 @@ def _take_host_and_port(command: ArgumentParser, args: list[str], names: Sequenc
         if not is_joined and index + 1 < len(args):
             value = args[index + 1]
         if name in names and _is_value_of(name, value):
-            parts[_PARTS[name]] = value
+            part = _PARTS[name]
+            command_parser(command).refuse_another([f"--{part}"], parts.get(part, value), value)
+            parts[part] = value
             del args[index : index + (1 if is_joined else 2)]
         elif name in names and name != "-h":
             command.error(f"argument {name}: expected one argument")

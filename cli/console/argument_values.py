@@ -6,6 +6,7 @@ import argparse
 from collections.abc import Sequence
 from fractions import Fraction
 
+from shoal.cli.console.repeated_options import command_parser
 from shoal.cli.network.addresses import HIDDEN_PASSWORD, Address, Seeds, join_seeds, parse_seeds
 from shoal.cluster.slots import SLOT_COUNT
 from shoal.support.releases import find_release
@@ -143,6 +144,7 @@ class SeedAction(argparse.Action):
             seeds = join_seeds(list(map(parse_seeds, args))) if is_given else Seeds(())
         except ValueError as problem:
             parser.error(str(problem))
+        command_parser(parser).note_value(self.option_strings, args)
         apply_url(seeds, namespace)
         setattr(namespace, self.dest, self.value(seeds.addresses))
 

@@ -10,6 +10,7 @@ from typing import NoReturn
 
 from shoal.cli.console.address_spellings import ADDRESS, option_names, respell_address, take_url
 from shoal.cli.console.argument_values import apply_url
+from shoal.cli.console.repeated_options import CommandParser, command_parser
 
 _SYNONYMS = {
     "start": "up", "serve": "up", "shutdown": "down", "ps": "status", "list": "ls",
@@ -30,8 +31,9 @@ class SubcommandParser(argparse.ArgumentParser):
 
     def add_commands(self) -> argparse._SubParsersAction[argparse.ArgumentParser]:
         """Create the group of subparsers. Call this once."""
+        parser_class: type[argparse.ArgumentParser] = CommandParser
         self._commands = self.add_subparsers(
-            dest="command", metavar="COMMAND", required=True, parser_class=argparse.ArgumentParser
+            dest="command", metavar="COMMAND", required=True, parser_class=parser_class
         )
         self._known = self._commands.choices
         return self._commands
@@ -58,7 +60,9 @@ class SubcommandParser(argparse.ArgumentParser):
         formatter.add_text(self.epilog)
         return formatter.format_help()
 
-    def parse(self, arguments: Sequence[str] | None = None) -> argparse.Namespace:
+    def parse(
+        self, arguments: Sequence[str] | None = None, *, as_redis_cli: bool = False
+    ) -> argparse.Namespace:
         """Parse the arguments. Exits with status 2 if they are invalid."""
         args = list(sys.argv[1:] if arguments is None else arguments)
         if not args:
@@ -70,6 +74,7 @@ class SubcommandParser(argparse.ArgumentParser):
         if not args[0].startswith("-"):
             rest = args[1:]
             command = self.find(args[0], rest)
+            command_parser(command).takes_last_values = as_redis_cli
             _refuse_singular_slot(command, rest)
             url = take_url(command, rest)
             args[1:] = respell_address(command, rest)

@@ -228,7 +228,9 @@ def _without_delivery_times(stream: Any) -> object:
 
 async def _read_field_expiries(side: Side, fields: Mapping[bytes, list[bytes]]) -> dict[bytes, object]:
     """Return the expiries of these fields, for each hash that has any."""
-    commands = {key: (b"HPEXPIRETIME", key, b"FIELDS", len(names), *names) for key, names in fields.items()}
+    commands: dict[bytes, Command] = {
+        key: (b"HPEXPIRETIME", key, b"FIELDS", len(names), *names) for key, names in fields.items()
+    }
     found: dict[bytes, object] = {}
     for key, reply in (await side.call(commands)).items():
         if isinstance(reply, list) and len(reply) == len(fields[key]):
