@@ -73,7 +73,7 @@ def abort_blocking_sync(server: Server) -> None:
         link.drop("Aborting the full sync because of the shutdown")
 
 
-class Drain:
+class ShutdownDrain:
     """One attempt to stop. Each `_awaits_*` method does what its wait needs, and returns whether it lasts."""
 
     def __init__(

@@ -11,7 +11,7 @@ import trio
 
 from shoal.node.resp.replies import OK, CommandError
 from shoal.node.runtime.disk.final_snapshot import FinalSnapshot
-from shoal.node.runtime.drain import FAILED, CannotExit, Drain, abort_blocking_sync, waits_for_script
+from shoal.node.runtime.drain import FAILED, CannotExit, ShutdownDrain, abort_blocking_sync, waits_for_script
 from shoal.node.runtime.system import SYSTEM
 from shoal.node.server.state.effects import Shutdown
 
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
 
 class ShutdownSequence:
-    """Takes the requests to stop, runs at most one `Drain` at a time, and exits when that is complete.
+    """Takes the requests to stop, runs at most one drain at a time, and exits when that is complete.
 
     Meanwhile the node still serves reads, replicas and the cluster bus. SHUTDOWN ABORT cancels the drain.
     """
@@ -49,7 +49,7 @@ class ShutdownSequence:
         """A signal's request, until the next tick."""
         self._has_had_signal = False
         """Whether a signal has asked for the shutdown, so that a SIGINT is the second one."""
-        self._drain: Drain | None = None
+        self._drain: ShutdownDrain | None = None
         self._has_stopped = False
         """Whether the exit is certain. Commands may still run until the node's tasks have ended."""
         self._waiting: list[Session] = []
@@ -75,7 +75,7 @@ class ShutdownSequence:
             request = replace(request, save=False, now=True, failover=False)
         if drain is None:
             snapshot = FinalSnapshot(self.snapshots, self._start, on_end=self._advance)
-            self._drain = Drain(request, self.server, self.snapshots, snapshot, self._aof)
+            self._drain = ShutdownDrain(request, self.server, self.snapshots, snapshot, self._aof)
         elif request.now or request.force:
             drain.replace_request(request)
         self._advance()
