@@ -4,9 +4,8 @@
     shoal-with-config [--directive value ...]
 
 Options on the server's own command line would override saved settings at each start. And a saved default user
-would override a new `--requirepass`. So the options go into the file, and the latest change wins: an option
-replaces a saved value only if it was added, changed or removed since the last start. The lines of an included
-file count as options.
+would override a new `--requirepass`. So the options go into the file. An option replaces a saved value only
+if it was added, changed or removed since the last start. The lines of an included file count as options.
 
 If the options turn the AOF on, it begins with the data of the snapshot.
 """
@@ -44,6 +43,8 @@ UNUSED_USER = "# Unused while there is an aclfile: "
 
 def main(arguments: list[str]) -> None:
     signal.signal(signal.SIGTERM, lambda *_: sys.exit())  # process 1 gets no signal without a handler
+    if not os.access(".", os.W_OK):
+        os.spawnlp(os.P_WAIT, "shoal-explain-owner", "shoal-explain-owner", os.getcwd())
     try:
         file = prepare(Path.cwd(), arguments)
     except StartupStopped as stopped:

@@ -55,6 +55,24 @@ def test_no_server_starts_if_folders_cannot_be_locked(tmp_path: Path) -> None:
     assert done.returncode == 71
 
 
+@needs_program("setpriv")
+@pytest.mark.parametrize("program", [[sys.executable, DEPLOY / "start_node.py"], ["shoal-in-free-folder"]])
+def test_a_compose_node_explains_a_folder_that_it_cannot_write_to(tmp_path: Path, program: list[str]) -> None:
+    folder = tmp_path / "data"
+    folder.mkdir(mode=0o555)
+    is_root = os.geteuid() == 0
+    if is_root:
+        os.chown(folder, 1234, 1234)
+    unprivileged = ["setpriv", "--bounding-set", "-dac_override"] if is_root else []
+    env = os.environ | {"PATH": f"{DEPLOY / 'image'}{os.pathsep}{os.environ['PATH']}"}
+    done = subprocess.run(
+        [*unprivileged, *program], cwd=folder, env=env, capture_output=True, text=True, check=False
+    )
+    assert done.returncode == 1
+    assert f"User {os.geteuid()} cannot write to {folder}" in done.stderr
+    assert ("belongs to user 1234" if is_root else "Check its mode") in done.stderr
+
+
 @needs_program("redis-cli")
 @pytest.mark.parametrize(
     ("command", "protected"),
