@@ -17,6 +17,7 @@ from shoal.cli.live.monitor import Monitor
 from shoal.cli.live.web import build_http_server
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Credentials
+from shoal.cluster.addressing import without_wildcard
 
 
 async def run_dashboard(
@@ -51,7 +52,7 @@ async def run_dashboard(
                     "figures. With the token in the URL, it also shows hot keys, slow commands, "
                     "and the type, size and TTL of any key."
                 )
-            url = f"http://{Address(listen.host or ip, port)}/{token}/"
+            url = f"http://{Address(without_wildcard(listen.host or ip), port)}/{token}/"
             printer.line(f"The dashboard is at {url} (Ctrl-C stops it)")
             printer.document({"url": url})
             while True:
