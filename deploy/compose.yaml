@@ -8,8 +8,9 @@
 #
 #     SHOAL_PASSWORD=a-long-secret
 #     SHOAL_PORT_PREFIX=710         publishes ports 7100 to 7105
-#     SHOAL_HOST=192.0.2.7          publishes them on this address, for other machines
+#     SHOAL_HOST=192.0.2.7          publishes them on this address, or with 0.0.0.0 on all
 #     COMPOSE_PROFILES=extra        starts two empty nodes, for a fourth shard
+#     COMPOSE_PROFILES=dashboard    serves the dashboard on 127.0.0.1:8379
 #     COMPOSE_PROJECT_NAME=other    makes a separate cluster, with its own volumes
 name: shoal
 
@@ -20,12 +21,12 @@ x-image: &image
 
 x-tool: &tool
   REDISCLI_AUTH: "${SHOAL_PASSWORD:- }"  # blank means none; podman-compose 1.0 cannot parse an empty default
-  XDG_STATE_HOME: /dev/shm  # for the journal of an interrupted command
+  XDG_STATE_HOME: /data/.state  # for the journals of imports and of interrupted commands
 
 x-node: &node
   <<: *image
   # Shared options are in the entry point. Each node's own options are in its command.
-  # They go into a file in /data, where CONFIG REWRITE saves users and settings. The latest change wins.
+  # They go into a file in /data, where CONFIG REWRITE saves users and settings.
   # Nodes and clients use names, because a container's address changes when it restarts.
   # The published port leads to the external port, whose clients are redirected to published ports.
   entrypoint: >-
@@ -129,16 +130,17 @@ services:
       node-4: {condition: service_healthy}
       node-5: {condition: service_healthy}
     healthcheck: {disable: true}
-    tmpfs: [/data]
+    volumes: ["tool:/data"]
     stop_signal: SIGKILL
 
-  # Applications depend on this service (condition: service_healthy). It can also run `shoal` commands.
+  # Applications depend on this service (condition: service_healthy). It can also run `shoal` commands,
+  # and keeps their backups and journals in its volume.
   cluster:
     <<: *image
     entrypoint: [sleep, infinity]
     command: []
-    environment: {<<: *tool, SHOAL_TARGET: "node-0:7000,node-1:7001,node-2:7002"}
-    tmpfs: [/data]
+    environment: &target {<<: *tool, SHOAL_TARGET: "node-0:7000,node-1:7001,node-2:7002"}
+    volumes: ["tool:/data"]
     stop_signal: SIGKILL
     depends_on:
       create: {condition: service_completed_successfully}
@@ -146,6 +148,21 @@ services:
       <<: *health
       test: [CMD, shoal-health, --every, "10", --cluster,
              "node-0:7000", "node-1:7001", "node-2:7002", "node-3:7003", "node-4:7004", "node-5:7005"]
+
+  # The page has no login, so SHOAL_HOST does not apply. The log has a URL that also shows key names.
+  dashboard:
+    <<: *image
+    profiles: [dashboard]
+    entrypoint: [shoal, dashboard, --host, 0.0.0.0]
+    command: []
+    environment: *target
+    ports: ["127.0.0.1:8379:8379"]
+    volumes: ["tool:/data:ro"]
+    cap_drop: [ALL]
+    stop_signal: SIGKILL
+    depends_on:
+      create: {condition: service_completed_successfully}
+    healthcheck: {disable: true}
 
   # With `--profile monitoring`: Prometheus on 127.0.0.1:9090 and a dashboard on 127.0.0.1:3000.
   prometheus:
@@ -176,3 +193,4 @@ volumes:
   data-5:
   data-6:
   data-7:
+  tool:

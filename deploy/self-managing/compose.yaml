@@ -23,7 +23,7 @@ x-node: &node
   environment:
     REDISCLI_AUTH: "${SHOAL_PASSWORD:- }"  # blank means none; podman-compose 1.0 cannot parse an empty default
     SHOAL_TARGET: "127.0.0.1:6379"
-    XDG_STATE_HOME: /dev/shm  # for the journal of an interrupted command
+    XDG_STATE_HOME: /data/.state  # for the journals of imports and of interrupted commands
   restart: unless-stopped
   stop_grace_period: 60s
   read_only: true

@@ -22,7 +22,7 @@ x-health: &health
 
 x-node: &node
   <<: *image
-  # The options go into a file in /data, where CONFIG REWRITE saves users and settings. The latest change wins.
+  # The options go into a file in /data, where CONFIG REWRITE saves users and settings.
   # A container keeps its name when it restarts, but not its address.
   entrypoint: >-
     shoal-with-config --bind '*' --protected-mode no --cluster-enabled yes --cluster-node-timeout 5000
@@ -37,7 +37,7 @@ x-node: &node
   stop_grace_period: 60s
   # In durable mode, a node that restarts with less data cannot overwrite the others.
   restart: unless-stopped
-  environment: {SHOAL_TARGET: "127.0.0.1:6379", XDG_STATE_HOME: /dev/shm}
+  environment: {SHOAL_TARGET: "127.0.0.1:6379", XDG_STATE_HOME: /data/.state}
   healthcheck: {<<: *health, test: [CMD, shoal-health, --every, "20", "127.0.0.1:6379"]}
 
 services:
@@ -67,7 +67,7 @@ services:
       node-1: {condition: service_healthy}
       node-2: {condition: service_healthy}
     healthcheck: {disable: true}
-    tmpfs: [/data]
+    volumes: ["tool:/data"]
     stop_signal: SIGKILL
 
   # Applications depend on this service (condition: service_healthy). It can also run `shoal` commands.
@@ -75,8 +75,8 @@ services:
     <<: *image
     entrypoint: [sleep, infinity]
     command: []
-    environment: {SHOAL_TARGET: "node-0:6379,node-1:6379,node-2:6379", XDG_STATE_HOME: /dev/shm}
-    tmpfs: [/data]
+    environment: {SHOAL_TARGET: "node-0:6379,node-1:6379,node-2:6379", XDG_STATE_HOME: /data/.state}
+    volumes: ["tool:/data"]
     stop_signal: SIGKILL
     depends_on:
       create: {condition: service_completed_successfully}
@@ -88,3 +88,4 @@ volumes:
   data-0:
   data-1:
   data-2:
+  tool:

@@ -52,6 +52,7 @@ FOREIGN = {
     *(
         "kubectl",
         "dnsLookup",
+        "extra_hosts",
         "os.clock",
         "redis.REDIS_VERSION",
         "redis.acl_check_cmd",

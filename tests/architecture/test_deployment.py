@@ -140,7 +140,24 @@ def test_the_monitoring_profile_scrapes_every_node_and_finds_its_files(services:
 
 
 def test_every_volume_is_declared(compose: dict[str, Any]) -> None:
-    assert set(compose["volumes"]) == {f"data-{number}" for number in range(8)}
+    assert set(compose["volumes"]) == {"tool", *(f"data-{number}" for number in range(8))}
+
+
+@pytest.mark.parametrize("name", ["compose.yaml", "self-managing/compose.yaml", "single-shard/compose.yaml"])
+def test_journals_are_kept_in_a_named_volume(name: str) -> None:
+    """A tmpfs is too small for an import's journal, and does not outlast its container."""
+    compose = yaml.safe_load((DEPLOY / name).read_text())
+    with_journals = [each for each in compose["services"].values() if "XDG_STATE_HOME" in str(each)]
+    assert with_journals
+    for service in with_journals:
+        volume, folder, *_ = service["volumes"][0].split(":")
+        assert volume in compose["volumes"]
+        assert service["environment"]["XDG_STATE_HOME"].startswith(f"{folder}/")
+
+
+def test_the_dashboard_is_published_only_on_loopback(services: dict[str, Any]) -> None:
+    options = build_parser().parse_args(services["dashboard"]["entrypoint"][1:])
+    assert services["dashboard"]["ports"] == [f"127.0.0.1:{options.port}:{options.port}"]
 
 
 def test_the_image_runs_the_server_itself_and_not_as_root() -> None:

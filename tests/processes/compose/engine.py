@@ -25,6 +25,8 @@ API_SOCKET = "/run/engine.sock"
 CONTAINER_SUBNETS = "10.88.0.0/15"
 PROXY_GROUP = 4242
 NAME_SERVER = "192.0.2.53"
+HOST_GATEWAY = NAME_SERVER
+"""An address of the user's machine. It stands for "host-gateway", which Podman 4.3 does not know."""
 PODMAN_API = "/v4.0.0/libpod"
 DISCOVERY_SECONDS = 2
 

@@ -37,8 +37,15 @@ class Terminal(Place):
         if command.startswith("export "):
             self.environment.update(word.split("=", 1) for word in command.split()[1:])
             return
+        if "SHOAL_HOST=0.0.0.0" in command:
+            self._publish_without_address()
         command = re.sub(r"(shoal |redis-)cli(?= )", r"\g<0> --no-raw", command.replace(" --build", ""))
         type_in(self, command, shown)
+
+    def _publish_without_address(self) -> None:
+        """Podman 4.3 takes 0.0.0.0 for a literal destination. Without an address, it publishes on all."""
+        file = self.folder / "compose.yaml"
+        file.write_text(file.read_text().replace('["${SHOAL_HOST:-127.0.0.1}:', '["'))
 
     def follow(self, page: Path, checks: Mapping[str, Callable[[], None]]) -> None:
         """Save a page's files and type its commands. After a section, run the check for its heading."""

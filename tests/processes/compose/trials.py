@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+import json
 import os
 import re
 import socket
 import time
 from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
+from urllib.request import ProxyHandler, build_opener
 
 import pytest
 import redis
@@ -16,9 +19,10 @@ import redis
 from tests.cli.transcripts import GUIDES
 from tests.patience import DEADLINE_SECONDS
 from tests.peers import REDIS7_CLI
-from tests.processes.compose.engine import run
+from tests.processes.compose.engine import HOST_GATEWAY, run
 from tests.processes.compose.image import DEPLOY, build_release
 from tests.processes.compose.terminal import Terminal
+from tests.processes.compose.workload import start_python_in_container
 from tests.processes.compose.writers import CLIENTS, Writer, is_timeout
 from tests.processes.nodes import HOST, ask, wait_until
 
@@ -28,6 +32,12 @@ MAX_IDLE_SHARE = 0.1
 LAN_ADDRESS = "192.0.2.7"
 IMPORT = "import shoal.node.runtime.cluster_node"
 UP = "docker compose up --detach --wait"
+THROUGH_THE_HOST = """
+import redis, sys
+client = redis.RedisCluster("host.docker.internal", 7100, password=sys.argv[1], socket_timeout=60)
+assert all(client.set(key, key) for key in "abc")
+print(*{node.host for node in client.get_nodes()})
+"""
 
 
 def connect(host: str = HOST, port: int = 7000, password: str | None = None) -> redis.RedisCluster:
@@ -48,12 +58,14 @@ class GuideTrial:
         self._terminal.use_compose_file(DEPLOY / "compose.yaml")
         checks = {
             "Start it": self._check_containers,
+            "Connect from your machine": self._check_dashboard,
             "Connect from a container": self._check_application,
             "Add a shard": self._start_writers,
             "Move slots under load": self._check_reshard,
             "Kill a primary": self._check_failover,
             "Bring it back": self._check_return,
             "Restart with other settings": self._check_restart,
+            "Connect through the host": self._check_all_addresses,
             "Remove the shard": self._check_shrinking,
             "Remove it": self._check_removal,
         }
@@ -68,6 +80,18 @@ class GuideTrial:
         _, _, imports = self._terminal.call("docker", "exec", "shoal-node-1-1", "python", "-v", "-c", IMPORT)
         assert "cluster_node" in imports
         assert "could not create" not in imports, "the image lacks valid bytecode"
+
+    def _check_dashboard(self) -> None:
+        """The URL in its log works on the host."""
+        read_log = partial(run, "docker", "logs", "shoal-dashboard-1")
+        wait_until(lambda: "http://" in read_log(), "the dashboard has started")
+        (url,) = re.findall(r"http://127\.0\.0\.1:8379/\S+", read_log())
+
+        def read_state() -> str:
+            with build_opener(ProxyHandler({})).open(f"{url}state", timeout=DEADLINE_SECONDS) as response:
+                return str(json.load(response))
+
+        wait_until(lambda: ":7005" in read_state(), "the dashboard shows the nodes")
 
     def _check_application(self) -> None:
         with connect() as client:
@@ -131,8 +155,19 @@ class GuideTrial:
 
     def _check_restart(self) -> None:
         self._check_keys(connect(port=7107, password=self._terminal.environment["REDISCLI_AUTH"]))
+        self._terminal.type("shoal check --strict")
         self._terminal.type("REDISCLI_AUTH= shoal cli -p 7100 PING", "(error) NOAUTH ...")
         self._terminal.type("docker compose exec node-6 shoal check")
+
+    def _check_all_addresses(self) -> None:
+        """redis-py works from a container in another network, and from the host."""
+        password = self._terminal.environment["REDISCLI_AUTH"]
+        options = ("--name=outside", f"--add-host=host.docker.internal:{HOST_GATEWAY}")
+        start_python_in_container(options, "-c", THROUGH_THE_HOST, password)
+        self._terminal.type("docker wait outside", "0")
+        self._terminal.type("docker logs outside", "host.docker.internal")
+        self._terminal.type("docker rm outside")
+        self._check_keys(connect(port=7100, password=password))
 
     def _check_shrinking(self) -> None:
         self._check_keys(connect(port=7100, password=self._terminal.environment["REDISCLI_AUTH"]))
@@ -140,8 +175,10 @@ class GuideTrial:
         self._terminal.type("docker wait shoal-node-0-1", "0")
         self._terminal.type("docker compose logs --tail 20 node-0", "... DB saved on disk ...")
         self._terminal.type("shoal info || true", "... did not answer: ... keys in ...")
+        self._terminal.type(f"{UP} --no-recreate")
 
     def _check_removal(self) -> None:
+        assert len(list((self._terminal.folder / "monday").glob("*.rdb"))) == 3
         assert run("docker", "ps", "--all", "--quiet") == ""
         assert "shoal_" not in run("docker", "volume", "ls", "--quiet")
 
@@ -179,6 +216,7 @@ def single_shard(terminal: Terminal) -> None:
     terminal.type("docker compose kill")
     terminal.type(UP)
     terminal.type(f"{tool} info")
+    terminal.type(f"{tool} backup monday")
     terminal.type(f"{tool} cli --user app --pass secret GET greeting", '"hello"')
 
 

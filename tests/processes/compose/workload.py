@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import sys
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -116,19 +116,16 @@ def running_workload(folder: Path) -> Iterator[Workload]:
 
 
 def _start_container(journal: Path) -> None:
-    """Start an application in the cluster's network. It borrows this machine's programs and libraries."""
+    """Start an application in the cluster's network."""
+    options = ("--name=app", "--network=shoal_default", f"--volume={journal}:{journal}")
+    start_python_in_container(options, "-m", writers.__name__, SEED_IN_CONTAINERS, journal)
+
+
+def start_python_in_container(options: Sequence[str], *arguments: str | Path) -> None:
+    """Start Python in a container that borrows this machine's programs and libraries."""
     borrowed = {"/usr", "/lib", "/lib64", sys.prefix, sys.base_prefix, str(DEPLOY.parent), str(REDIS7_CLI)}
     run(
-        *(
-            "docker",
-            "run",
-            "--detach",
-            "--name=app",
-            "--network=shoal_default",
-            "--no-healthcheck",
-            "--user=0",
-        ),
+        *("docker", "run", "--detach", "--no-healthcheck", "--user=0", *options),
         *(f"--volume={path}:{path}:ro" for path in sorted(borrowed)),
-        *(f"--volume={journal}:{journal}", f"--workdir={DEPLOY.parent}", f"--entrypoint={sys.executable}"),
-        *("shoal", "-m", writers.__name__, SEED_IN_CONTAINERS, journal),
+        *(f"--workdir={DEPLOY.parent}", f"--entrypoint={sys.executable}", "shoal", *arguments),
     )
