@@ -34,7 +34,8 @@ def test_compose_joins_three_nodes_under_the_names_that_they_announce() -> None:
     (build,) = (service["build"] for service in compose["services"].values() if "build" in service)
     assert (SINGLE_SHARD / build["context"] / build["dockerfile"]).is_file()
     assert compose["services"]["create"]["command"] == [f"{name}:6379" for name in nodes]
-    assert {node["volumes"][0].partition(":")[0] for node in nodes.values()} == set(compose["volumes"])
+    volumes = {node["volumes"][0].partition(":")[0] for node in nodes.values()}
+    assert volumes == set(compose["volumes"]) - {"tool"}
 
 
 def test_the_overlay_is_valid_and_its_job_names_every_pod() -> None:
