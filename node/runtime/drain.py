@@ -90,6 +90,8 @@ class ShutdownDrain:
         self._began_ms = self._now_ms
         self._handover = begin_handover(server) if request.failover else None
         self._proxy_until_ms = 0
+        self._expected_replicas = 0
+        """How many were connected during a BGSAVE for a full sync. Aborting that disconnects some."""
         self._elections_until_ms: int | None = None
         self._waits_before_pause = (self._awaits_handover, self._awaits_in_flight, self._awaits_script)
         self._waits_for_files = (self._awaits_aof, self._awaits_snapshot)
@@ -126,6 +128,7 @@ class ShutdownDrain:
         self._snapshot.abort()
         self._pause.shutdown_is_pending = False
         self._pause.shutdown_until_ms = 0
+        self._server.context.sync_attempts.clear()
 
     @property
     def awaits_only_snapshot(self) -> bool:
@@ -240,8 +243,12 @@ class ShutdownDrain:
         """
         if self._is_done_with_replicas:
             return
+        connected = len(self._obligations.replicas())
+        if self._server.replication.full_sync.is_saving:
+            self._expected_replicas = max(self._expected_replicas, connected)
+        owes_replicas = self._obligations.owes_replicas or connected < self._expected_replicas
         has_time = not self._request.now and self._now_ms < self._pause.shutdown_until_ms
-        if not (has_time and self._obligations.owes_replicas):
+        if not (has_time and owes_replicas):
             self._pause.shutdown_until_ms = UNTIL_IT_ENDS
             self._log_replica_lag()
 

@@ -106,8 +106,8 @@ class Obligations:
     def _awaits_connection(self) -> bool:
         """Whether a replica runs but has yet to connect, as after a restart or a failover.
 
-        One whose last attempt was refused would be refused again. Some servers do not give their node ID, so
-        the replicas are only counted.
+        One that was refused during this shutdown would be refused again. Some servers do not give their node
+        ID, so the replicas are only counted.
         """
         cluster = self._context.cluster
         if cluster is None or not self._gates.is_primary:

@@ -248,6 +248,11 @@ class FullSyncSender:
             )
 
     @property
+    def is_saving(self) -> bool:
+        """Whether a BGSAVE for replicas is running."""
+        return self._saving is not None
+
+    @property
     def wants_save(self) -> bool:
         """Whether replicas are waiting for a BGSAVE that could start now."""
         is_idle = self._rdb.in_progress_since is None and self._aof.rewriting_since is None

@@ -119,12 +119,12 @@ class PsyncServer:
 
     def _check_can_serve(self, replica: Replica) -> None:
         """Raise CommandError if this replica must not sync from this node now."""
+        self._check_is_ready_for(replica)
         try:
-            self._check_is_ready_for(replica)
+            self._check_is_compatible(replica)
         except CommandError:
-            self._context.sync_attempts.forget(replica.session)  # these refusals usually pass
+            self._context.sync_attempts.note_refusal(replica.session)
             raise
-        self._check_is_compatible(replica)
 
     def _check_is_ready_for(self, replica: Replica) -> None:
         """Raise CommandError if this node is not the replica's primary, or cannot be sure of that yet.
@@ -245,7 +245,6 @@ class PsyncServer:
             keyspace.restores_as_commands = True
         self._disconnect_earlier_links(replica)
         self._stream.attached.append(replica)
-        self._context.sync_attempts.forget(replica.session)
 
     def _disconnect_earlier_links(self, replica: Replica) -> None:
         """Close other connections of the same cluster node.

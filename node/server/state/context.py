@@ -95,7 +95,7 @@ class ServerContext:
         self.sessions: dict[int, Session] = {}
         """The connected clients, by ID."""
         self.active_clients = ActiveClients()
-        self.sync_attempts = SyncAttempts(self.sessions)
+        self.sync_attempts = SyncAttempts(self.gates.pause)
         self.last_session_id = 0
         self.runnable: OrderedDict[Session, None] = OrderedDict()
         """The queue of clients with commands left over for the next turn."""

@@ -1,10 +1,11 @@
-"""Which replicas of a cluster primary have been refused, as for a wrong password."""
+"""Which replicas a stopping primary has refused, as for a wrong password, so that it need not wait."""
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterable, Sequence
+from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING
 
+from shoal.node.server.state.client_pause import Pause
 from shoal.node.server.state.session import Session
 
 if TYPE_CHECKING:
@@ -12,18 +13,26 @@ if TYPE_CHECKING:
 
 
 class SyncAttempts:
-    """The connection on which each replica last began its handshake, until that leads to a sync.
+    """The handshakes of replicas since a shutdown has paused writes, and which of them were refused.
 
-    A replica gives up the connection at the first error. So if that is closed, it was refused.
+    An earlier refusal proves nothing, because the password may have been corrected since. A replica tries
+    again within a second. Nor is a closed connection a refusal: the network may have broken it.
     """
 
-    def __init__(self, open_sessions: Container[int]) -> None:
-        self._open_sessions = open_sessions
+    def __init__(self, pause: Pause) -> None:
+        self._pause = pause
         self._session_ids: dict[str, int] = {}
-        """By the replica's node ID."""
+        """The connection of each replica's latest handshake, by its node ID."""
+        self._refused_sessions: set[int] = set()
+
+    def clear(self) -> None:
+        self._session_ids.clear()
+        self._refused_sessions.clear()
 
     def note(self, session: Session, options: Sequence[bytes], replicas: Iterable[Node]) -> None:
         """Record an attempt if these options of a REPLCONF, even a rejected one, name one of `replicas`."""
+        if not self._pause.shutdown_until_ms:
+            return
         values = dict(zip(options[::2], options[1::2], strict=False))
         host = session.address.rpartition(":")[0].strip("[]")
         for node in replicas:
@@ -32,11 +41,10 @@ class SyncAttempts:
             if has_address or values.get(b"set-cluster-node-id") == node.id.encode():
                 self._session_ids[node.id] = session.id
 
-    def forget(self, session: Session) -> None:
-        """Drop a connection's attempt, because it has succeeded, or because a retry may succeed."""
-        attempts = self._session_ids.items()
-        self._session_ids = {node_id: each for node_id, each in attempts if each != session.id}
+    def note_refusal(self, session: Session) -> None:
+        """Record an error that a retry would get too. A replica names itself only after its AUTH."""
+        if self._pause.shutdown_until_ms:
+            self._refused_sessions.add(session.id)
 
     def was_refused(self, node: Node) -> bool:
-        session_id = self._session_ids.get(node.id)
-        return session_id is not None and session_id not in self._open_sessions
+        return self._session_ids.get(node.id) in self._refused_sessions

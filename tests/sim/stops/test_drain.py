@@ -4,6 +4,7 @@ from itertools import count
 
 import pytest
 
+from shoal.node.server.replication.primary_link import MAX_RETRY_MS
 from tests.sim.nodes.cluster import Cluster, tag_of
 from tests.sim.nodes.node import PLAIN_PORT
 
@@ -124,6 +125,10 @@ def with_wrong_password(cluster, primary, replica):
     cluster.ask(replica, "CONFIG", "SET", "masteruser", "copier", "masterauth", "old")
 
 
+def with_needless_password(cluster, primary, replica):
+    cluster.ask(replica, "CONFIG", "SET", "masterauth", "old")
+
+
 def without_psync(cluster, primary, replica):
     cluster.ask(primary, "ACL", "SETUSER", "copier", "on", ">new", "+@all", "-psync")
     cluster.ask(replica, "CONFIG", "SET", "masteruser", "copier", "masterauth", "new")
@@ -139,7 +144,9 @@ def reconnect(cluster, replica, delay_ms=0):
     cluster.run(200)
 
 
-@pytest.mark.parametrize("lock_out", [with_wrong_password, without_psync, without_password])
+@pytest.mark.parametrize(
+    "lock_out", [with_wrong_password, with_needless_password, without_psync, without_password]
+)
 def test_a_primary_does_not_wait_for_a_replica_that_it_has_refused(lock_out):
     cluster, primary, replica = start()
     writer = cluster.connect(primary)
@@ -148,10 +155,67 @@ def test_a_primary_does_not_wait_for_a_replica_that_it_has_refused(lock_out):
     reconnect(cluster, replica)
     assert cluster.ask_on(writer, [("SET", UNSAVED, 1)]) == ["OK"]
     assert not primary.server.replication.stream.attached
+    cluster.run(3000)  # the replica backs off
     primary.terminate()
-    cluster.run(300)
+    cluster.run(MAX_RETRY_MS + 300)
     assert not primary.is_alive
     assert count_keys_after_restart(cluster, primary) == 2
+
+
+def password_just_corrected(cluster, primary, replica):
+    with_wrong_password(cluster, primary, replica)
+    reconnect(cluster, replica)
+    cluster.run(3000)
+    cluster.ask(replica, "CONFIG", "SET", "masterauth", "new")
+    reconnect(cluster, replica, delay_ms=1000)
+
+
+def begin_handshake_and_hang_up(cluster, primary, replica):
+    cluster.ask_all(primary, [("REPLCONF", "set-cluster-node-id", replica.id)])
+
+
+def stranger_before_the_stop(cluster, primary, replica):
+    cluster.ask(replica, "CONFIG", "SET", "masterauth", "new")
+    without_password(cluster, primary, replica)
+    begin_handshake_and_hang_up(cluster, primary, replica)
+    reconnect(cluster, replica, delay_ms=1000)
+
+
+def handshake_broken_during_the_stop(cluster, primary, replica):
+    reconnect(cluster, replica, delay_ms=1000)
+    return begin_handshake_and_hang_up
+
+
+@pytest.mark.parametrize(
+    "history", [password_just_corrected, stranger_before_the_stop, handshake_broken_during_the_stop]
+)
+def test_it_waits_for_a_replica_whose_next_attempt_succeeds(history):
+    cluster, primary, replica = start(save=())
+    writer = cluster.connect(primary)
+    cluster.run(10)
+    during_the_stop = history(cluster, primary, replica)
+    assert cluster.ask_on(writer, [("SET", UNSAVED, 1)]) == ["OK"]
+    primary.terminate()
+    cluster.run(150)
+    if during_the_stop:
+        during_the_stop(cluster, primary, replica)
+    cluster.run_until(lambda: not primary.is_alive, "it exits", patience_ms=3000)
+    assert len(replica.server.keyspace) == 2
+
+
+def test_it_waits_for_a_replica_whose_full_sync_the_final_snapshot_has_aborted():
+    """The replica is no member of the cluster, so only its connection tells of it."""
+    cluster, primary, _ = start(repl_diskless_sync=False)
+    cluster.ask(primary, "CONFIG", "SET", "rdb-key-save-delay", 300_000)
+    outsider = cluster.connect(primary)
+    outsider.send(("PSYNC", "?", -1))
+    cluster.run(50)
+    cluster.ask(primary, "SET", UNSAVED, 1)
+    primary.terminate()
+    cluster.run(2000)
+    assert not outsider.socket.is_open
+    assert primary.server.rdb.has_current_snapshot
+    assert primary.is_alive
 
 
 def test_it_still_waits_for_a_replica_that_was_admitted_since_and_for_a_sibling():
