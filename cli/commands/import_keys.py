@@ -426,9 +426,10 @@ async def _copy(job: Job, importers: Sequence[Importer], conflicts: Conflicts) -
         progress.begin(0, sum(importer.transfer.keys for importer in importers))
         for importer in importers:
             await importer.send(job.selection, progress)
+    trusts_scan = job.copy and not await job.target.retry(lambda: may_evict(job.target.cluster))
     for importer in importers:
         await importer.confirm(with_replicas=not job.copy)
-        importer.list_arrivals()
+        importer.list_arrivals(trusts_scan=trusts_scan)
         rules = await _read_rules(job)
         await job.rules.copy(rules, conflicts)
         importer.linked = linked_keys(rules)

@@ -13,6 +13,7 @@ from collections.abc import Collection, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from math import inf
+from operator import countOf
 from tempfile import TemporaryFile
 from typing import IO
 
@@ -25,7 +26,7 @@ from shoal.cli.migration.capacity import read_memory
 from shoal.cli.network.client import Client
 from shoal.cli.tasks import POLL_SECONDS
 from shoal.cli.topology.info import read_info
-from shoal.cli.transfer.router import Router
+from shoal.cli.transfer.router import Column, Router
 
 _CLOCK_SLACK_MS = 1000
 """A key that is gone this long before its expiry has expired: the clocks of two machines differ."""
@@ -79,6 +80,8 @@ class Arrivals:
         self._evicted_before: dict[str, int | None] = {}
         self._receivers: set[str] = set()
         """The primaries that own any of the keys. What the others evict does not matter."""
+        self.known_held = 0
+        """How many further keys the target holds, which need no lookup."""
 
     async def begin(self) -> None:
         """Note each node's count of evictions, so that only later ones are blamed."""
@@ -100,7 +103,7 @@ class Arrivals:
         """Whether each key exists in the selected database. None means that the node refuses to say."""
         (replies,) = await self._target.call_each(keys, b"EXISTS")
         self._note_receivers(keys)
-        return {key: reply > 0 if isinstance(reply, int) else None for key, reply in replies.items()}
+        return _as_answers(replies)
 
     async def is_evicting(self) -> bool:
         """Whether a primary that got keys has evicted any since `begin`, or is about to."""
@@ -143,7 +146,7 @@ class Arrivals:
 
     async def _look_up_all(self) -> tuple[int, Counter[tuple[str, bool | None]]]:
         """Count the sent keys that exist, and the others by owner and reply, unless they have expired."""
-        held = 0
+        held = self.known_held
         others = Counter[tuple[str, bool | None]]()
         selected = None
         self._file.seek(0)
@@ -152,7 +155,12 @@ class Arrivals:
             if database != selected:
                 await self._target.select(database)
                 selected = database
-            found = await self.look_up(expiries)
+            (replies,) = await self._target.call_each(expiries, b"EXISTS")
+            self._note_receivers(expiries)
+            if countOf(replies.values(), 1) == len(replies):  # the usual case, without a loop
+                held += len(replies)
+                continue
+            found = _as_answers(replies)
             expired_ms = time.time() * 1000 + _CLOCK_SLACK_MS
             for key, exists in found.items():
                 if exists:
@@ -166,6 +174,10 @@ class Arrivals:
 def open_arrivals(target: Router) -> Iterator[Arrivals]:
     with TemporaryFile(prefix="shoal-") as file:
         yield Arrivals(target, file)
+
+
+def _as_answers(replies: Column) -> dict[bytes, bool | None]:
+    return {key: reply > 0 if isinstance(reply, int) else None for key, reply in replies.items()}
 
 
 def print_result(printer: Printer, text: str) -> None:

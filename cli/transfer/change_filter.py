@@ -12,7 +12,8 @@ import marshal
 from array import array
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
-from itertools import compress
+from itertools import compress, repeat
+from operator import and_
 from tempfile import TemporaryFile
 from typing import IO
 
@@ -32,23 +33,22 @@ class ChangeFilter:
 
     def add_scanned(self, keys: list[bytes], source: Iterable[str], target: Iterable[str]) -> None:
         self._sizes.append(self._file.write(marshal.dumps(keys)))
-        self._add(1, keys, source, target)
+        sums = self._sums
+        for bucket, checksum in _checksums(keys, source, target):
+            sums[bucket] += checksum >> _SPARE_BITS
 
     def add_changed(self, keys: list[bytes]) -> None:
         """Add scanned keys that need a closer look in any case."""
         self.add_scanned(keys, ["changed"] * len(keys), [""] * len(keys))
 
     def subtract_recorded(self, keys: Sequence[bytes], source: Iterable[str], target: Iterable[str]) -> None:
-        self._add(-1, keys, source, target)
-
-    def _add(self, sign: int, keys: Sequence[bytes], source: Iterable[str], target: Iterable[str]) -> None:
         sums = self._sums
-        for state in zip(keys, source, target, strict=True):
-            sums[hash(state[0]) % _BUCKETS] += sign * (hash(state) >> _SPARE_BITS)
+        for bucket, checksum in _checksums(keys, source, target):
+            sums[bucket] -= checksum >> _SPARE_BITS
 
-    def may_differ(self, keys: Iterable[bytes]) -> list[bool]:
-        sums = self._sums
-        return [sums[hash(key) % _BUCKETS] != 0 for key in keys]
+    def may_differ(self, keys: Iterable[bytes]) -> list[int]:
+        """Return a number for each key, which is 0 if the key is unchanged."""
+        return list(map(self._sums.__getitem__, _buckets(keys)))
 
     def changed_keys(self) -> Iterator[list[bytes]]:
         """Iterate over the scanned keys that may differ from their entries."""
@@ -62,6 +62,17 @@ class ChangeFilter:
                 found = {}
         if found:
             yield list(found)
+
+
+def _buckets(keys: Iterable[bytes]) -> Iterator[int]:
+    return map(and_, map(hash, keys), repeat(_BUCKETS - 1))
+
+
+def _checksums(
+    keys: Sequence[bytes], source: Iterable[str], target: Iterable[str]
+) -> Iterator[tuple[int, int]]:
+    """Return each key's bucket and checksum. This runs for every key, so it has no loop in Python."""
+    return zip(_buckets(keys), map(hash, zip(keys, source, target, strict=True)), strict=True)
 
 
 @contextmanager

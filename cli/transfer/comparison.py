@@ -47,7 +47,7 @@ class Comparison(ValueComparison):
         doubtful = await self._find_doubtful_strings(strings, batch.expiries) if strings else []
         for key in doubtful:
             del strings[key]
-        found = {key: batch.payloads[key] for key in strings}
+        found = dict(zip(strings, map(batch.payloads.__getitem__, strings), strict=True))
         if len(strings) + len(doubtful) < len(batch):
             found |= await self._read_payloads(batch.without([*strings, *doubtful]))
         return found

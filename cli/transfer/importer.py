@@ -114,10 +114,15 @@ class Importer:
         if any(self.journal.batches(except_incarnations=self._target.incarnations.values())):
             raise CliError("a primary of the target has restarted or been replaced, so it may lack keys")
 
-    def list_arrivals(self) -> None:
-        """Tell `Arrivals` which keys the target should hold."""
-        for expiries in self.journal.expiries():
+    def list_arrivals(self, *, trusts_scan: bool) -> None:
+        """Tell `Arrivals` which keys the target should hold.
+
+        With `trusts_scan`, it need not look up again the keys that a repetition has just found there.
+        """
+        for expiries in self.journal.expiries(with_unchanged=not trusts_scan):
             self._arrivals.add(expiries)
+        if trusts_scan:
+            self._arrivals.known_held += self.journal.unchanged_keys
 
     async def delete_copied(self, progress: ProgressDisplay) -> None:
         """Delete the keys that the target holds. Those that have changed are copied again, a few times."""

@@ -13,7 +13,7 @@ from __future__ import annotations
 import marshal
 import sqlite3
 from collections.abc import Collection, Iterable, Iterator, Sequence
-from itertools import compress, repeat
+from itertools import compress, count, repeat
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -101,9 +101,11 @@ class Record(NamedTuple):
             [each.is_adopted for each in entries],
         )
 
-    def only(self, chosen: Sequence[bool]) -> Record:
-        columns: Iterable[list[Any]] = self
-        return Record(*(list(compress(column, chosen)) for column in columns))
+    def split(self, positions: Sequence[int]) -> tuple[Record, Record]:
+        """Return the entries at these ascending positions, which are usually few, and the others."""
+        columns: list[list[Any]] = list(map(list, self))  # two fields may share one list
+        chosen = [[column.pop(at) for at in reversed(positions)] for column in columns]
+        return Record(*chosen), Record(*columns)
 
 
 class Journal:
@@ -125,6 +127,8 @@ class Journal:
         self._unchanged_until = 0
         """The records up to this row have no key that may differ, according to `_changes`."""
         self._unchanged_incarnations: set[str] = set()
+        self.unchanged_keys = 0
+        """How many keys those records have. This run has found each of them on the target, or written it."""
 
     @property
     def is_empty(self) -> bool:
@@ -153,11 +157,12 @@ class Journal:
 
         An entry matches only if one of these primaries confirmed it.
         """
+        current = set(incarnations)
         for record in self._earlier_records():
-            is_current = map(set(incarnations).__contains__, record.incarnations)
-            targets = [
-                digest * current for digest, current in zip(record.target_digests, is_current, strict=True)
-            ]
+            targets = record.target_digests
+            if not current.issuperset(record.incarnations):
+                confirmed = zip(targets, record.incarnations, strict=True)
+                targets = [digest if incarnation in current else "" for digest, incarnation in confirmed]
             changes.subtract_recorded(record.keys, record.source_digests, targets)
         for entries in self._read_table("1"):
             keys = [entry.key for entry in entries]
@@ -170,7 +175,7 @@ class Journal:
                 self._database.executemany("UPDATE copies SET run = ?, missed_in_run = 0 WHERE key = ?", rows)
         for position, record, run in self._read_log():
             self._index_changed(position, record, run, changes.may_differ(record.keys))
-        self._unchanged_incarnations = {*incarnations, *self._logged_incarnations}
+        self._unchanged_incarnations = current | self._logged_incarnations
         self._logged_incarnations.clear()
         self._changes = changes
         self._unchanged_until = self._value("SELECT max(rowid) FROM records") or 0
@@ -182,10 +187,11 @@ class Journal:
             if run < self._run:
                 yield record
 
-    def _index_changed(self, position: int, record: Record, run: int, differs: Sequence[bool]) -> None:
-        unchanged = record.only([not each for each in differs])
+    def _index_changed(self, position: int, record: Record, run: int, differs: Sequence[int]) -> None:
+        changed, unchanged = record.split(list(compress(count(), differs)))
+        self.unchanged_keys += len(unchanged.keys)
         with self._database:
-            self._index(record.only(differs), run)
+            self._index(changed, run)
             if unchanged.keys:
                 query = "UPDATE records SET record = ?, run = ? WHERE rowid = ?"
                 self._database.execute(query, (_encode(unchanged), self._run, position))
@@ -247,6 +253,7 @@ class Journal:
         self._unchanged_until = 0
         self._logged_incarnations |= self._unchanged_incarnations
         self._unchanged_incarnations.clear()
+        self.unchanged_keys = 0
 
     def _merge_log(self) -> None:
         for position, record, run in self._read_log(after=self._unchanged_until):
@@ -266,12 +273,12 @@ class Journal:
 
     # --- reading ---------------------------------------------------------------------------------------
 
-    def expiries(self) -> Iterator[dict[bytes, int]]:
+    def expiries(self, *, with_unchanged: bool) -> Iterator[dict[bytes, int]]:
         """Iterate over this run's keys, with their expiries on the source. The caller must change nothing."""
         if self._has_rows("copies"):  # otherwise no key came twice, because it would have been looked up
             for entries in self._select("run = ? AND NOT missed_in_run", self._run):
                 yield {entry.key: entry.source.expiry_ms for entry in entries}
-        for _, record, _ in self._read_log():
+        for _, record, _ in self._read_log(after=0 if with_unchanged else self._unchanged_until):
             yield dict(zip(record.keys, record.source_expiries, strict=True))
 
     def find(self, keys: Sequence[bytes]) -> dict[bytes, Entry]:

@@ -19,6 +19,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from contextlib import aclosing
 from functools import partial
+from itertools import filterfalse
 
 from shoal.cli.console.output import Printer, text_of
 from shoal.cli.errors import ReplyError
@@ -27,7 +28,7 @@ from shoal.cli.tasks import with_grace_period
 from shoal.cli.transfer.change_filter import ChangeFilter
 from shoal.cli.transfer.comparison import Comparison
 from shoal.cli.transfer.conflicts import Conflicts, Replace
-from shoal.cli.transfer.copy_digests import copy_digest, may_be_hyperloglog
+from shoal.cli.transfer.copy_digests import copy_digest
 from shoal.cli.transfer.dataset import Batch, Dataset, Value
 from shoal.cli.transfer.journal import Entry, Journal
 from shoal.cli.transfer.key_writer import KeyWriter, find_copies, read_in_chunks
@@ -37,7 +38,9 @@ from shoal.cli.transfer.staging import STAGED_TYPES, CannotStageError, Stager
 from shoal.cli.values.chunks import CHUNKED_TYPES
 from shoal.cli.values.comparison import Kind
 from shoal.cli.values.fingerprints import UNKNOWN, payload_digest
+from shoal.cli.values.hyperloglogs import MAGIC
 
+_FEW_KEYS = 200
 GRACE_SECONDS = 3.0
 """After Ctrl-C, a batch gets this long to arrive and be recorded."""
 
@@ -303,7 +306,7 @@ class KeyCopier:
 
 
 class ChangeFinder:
-    """The sink of a repeated import. It creates the new keys, and leaves the changed ones to `copy_again`."""
+    """The sink of a repeated import. It creates batches of new keys, and leaves the rest to `copy_again`."""
 
     def __init__(self, copier: KeyCopier, source: Dataset, target: Dataset, changes: ChangeFilter) -> None:
         self._copier = copier
@@ -312,14 +315,16 @@ class ChangeFinder:
 
     async def send(self, batch: Batch) -> Batch:
         copies = await self._comparison.read_counterparts(batch)
-        ours = [batch.payloads[key] for key in copies]
+        ours = list(map(batch.payloads.__getitem__, copies))
+        theirs = list(copies.values())
         digests = list(map(payload_digest, ours))
-        copy_digests = [
-            digest if copy is payload and not may_be_hyperloglog(copy) else copy_digest(copy)
-            for digest, payload, copy in zip(digests, ours, copies.values(), strict=True)
-        ]
-        self._changes.add_scanned(list(copies), digests, copy_digests)
-        return await self._copier.send(batch.without(copies))
+        is_identical = ours == theirs and MAGIC not in b"".join(theirs)
+        self._changes.add_scanned(
+            list(copies), digests, digests if is_identical else map(copy_digest, theirs)
+        )
+        rest = batch.only(filterfalse(copies.__contains__, batch.payloads))
+        # A few keys are not worth their own round trips. They join a later batch.
+        return await self._copier.send(rest) if len(rest) > _FEW_KEYS else rest
 
     async def resolve(self, batch: Batch) -> None:
         self._changes.add_changed(batch.keys)

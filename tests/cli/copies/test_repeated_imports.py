@@ -289,3 +289,13 @@ def test_a_full_journal_names_the_variable_that_moves_it(pair, monkeypatch):
     monkeypatch.setattr(Journal, "begin_run", limit_and_begin)
     done = copy(source, target)
     assert (done.status, "disk is full" in done.err, "XDG_STATE_HOME" in done.err) == (1, True, True)
+
+
+def test_many_new_keys_are_counted_once_and_updated_later(pair):
+    source, target = pair
+    fill(source, "first")
+    copy(source, target)
+    fill(source, *range(300))
+    assert copy(source, target).document["imported_keys"] == 301
+    fill(source, 7, value="new")
+    assert (copy(source, target).document["imported_keys"], target.ask("GET", 7)) == (301, "new")
