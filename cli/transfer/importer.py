@@ -24,7 +24,7 @@ from shoal.cli.transfer.lineage import Lineage
 from shoal.cli.transfer.pipeline import run_pipeline
 from shoal.cli.transfer.scan import scan
 from shoal.cli.transfer.selection import Selection
-from shoal.cli.transfer.source_deletion import compare_with_source, delete_unchanged
+from shoal.cli.transfer.source_deletion import DeletionRefusedError, compare_with_source, delete_unchanged
 
 TARGET_IS_FULL = "the target is full."
 _UNCONFIRMED = "the target refuses EXISTS for them, so it may not hold them."
@@ -187,7 +187,8 @@ class Importer:
             self.why_kept = _CANNOT_DELETE + str(error)
             # A full source refuses transactions, but may have room in the next round.
             unchanged, _ = await compare_with_source(self._source, entries)
-            self.journal.put(unchanged)
+            untouched = error.untouched if isinstance(error, DeletionRefusedError) else []
+            self.journal.put({entry.key: entry for entry in (*unchanged, *untouched)}.values())
             return []
         self.journal.put(changed)
         self.has_moved_keys |= len(changed) < len(entries)

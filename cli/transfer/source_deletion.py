@@ -55,10 +55,17 @@ _READ_STREAM_STATE = f"return redis.call('TYPE', KEYS[1]).ok == 'stream' and {_S
 _DELETE_UNCHANGED_STREAM = f"return {_STREAM_STATE} == ARGV[1] and redis.call('DEL', KEYS[1]) or 0"
 
 
+class DeletionRefusedError(ReplyError):
+    def __init__(self, reason: str, untouched: list[Entry]) -> None:
+        super().__init__(reason)
+        self.untouched = untouched
+        """The entries whose keys were certainly not deleted."""
+
+
 async def delete_unchanged(source: Dataset, entries: Sequence[Entry]) -> list[Entry]:
     """Delete one batch, and return the entries of the keys that have changed, are gone or were not reached.
 
-    Raises ReplyError if the source allows no safe way to delete.
+    Raises DeletionRefusedError if the source allows no safe way to delete.
     """
     if not entries:
         return []
@@ -70,11 +77,15 @@ async def delete_unchanged(source: Dataset, entries: Sequence[Entry]) -> list[En
         entry for entry in entries if entry.key not in dumped and not entry.source.is_chunked
     ]
     await source.on_owners([entry.key for entry in entries if entry.key in dumped], deletion.run_script)
-    for group in _group_by_slot(source, deletion.refused):
-        for start in range(0, len(group), _WATCHED_KEYS):
-            await deletion.run_watched(group[start : start + _WATCHED_KEYS])
-    for entry in chunked:
-        await deletion.run_watched([entry])
+    try:
+        for group in _group_by_slot(source, deletion.refused):
+            for start in range(0, len(group), _WATCHED_KEYS):
+                await deletion.run_watched(group[start : start + _WATCHED_KEYS])
+        for entry in chunked:
+            await deletion.run_watched([entry])
+    except ReplyError as error:
+        untouched = [entry for entry in entries if entry.key not in deletion.attempted]
+        raise DeletionRefusedError(str(error), untouched) from error
     survivors, _ = await compare_with_source(source, deletion.in_doubt)
     return deletion.changed + survivors
 
@@ -117,6 +128,8 @@ class _Deletion:
         """The script cannot delete these."""
         self.in_doubt: list[Entry] = []
         """The reply to their deletion was lost."""
+        self.attempted: set[bytes] = set()
+        """The keys of all pipelines in which a script or a transaction may have run."""
 
     async def run_script(self, link: KeyClient, keys: Sequence[bytes]) -> Failures:
         return await self._run_scripts(
@@ -198,10 +211,13 @@ class _Deletion:
     async def _send_once(self, link: KeyClient, commands: list[Command], entries: list[Entry]) -> list[Reply]:
         """Send the commands that delete these keys. If the replies are lost, there are none."""
         try:
-            return await link.call_many(commands, timeout=self._source.timeout)
+            replies = await link.call_many(commands, timeout=self._source.timeout)
         except ConnectionLostError:
             self.in_doubt += entries
-            return []
+            replies = []
+        if not replies or any(isinstance(reply, list) for reply in replies):
+            self.attempted.update(entry.key for entry in entries)
+        return replies
 
 
 async def _read_stream_states(link: KeyClient, entries: Sequence[Entry]) -> dict[bytes, bytes]:

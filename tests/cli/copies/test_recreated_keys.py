@@ -125,6 +125,21 @@ def test_a_moved_key_that_the_target_has_lost_is_an_ordinary_key_again(pair):
     assert (move(source, target, "--copy", "--replace").status, target.ask("GET", "key")) == (0, "2")
 
 
+def test_a_key_that_the_source_refused_to_delete_does_not_count_as_moved(pair, monkeypatch):
+    async def write_and_delete(*arguments):
+        source.ask("INCR", "key")
+        return await delete_unchanged(*arguments)
+
+    source, target = pair
+    limit(source, "-eval", "-watch", "-migrate")
+    source.ask("SET", "key", 1)
+    delete_unchanged = importer.delete_unchanged
+    with monkeypatch.context() as patch:
+        patch.setattr(importer, "delete_unchanged", write_and_delete)
+        assert move(source, target, *LIMITED, "--json").document["recreated"] == []
+    assert (move(source, target).status, target.ask("GET", "key")) == (0, "4")
+
+
 def test_imports_with_different_patterns_can_run_at_the_same_time(pair, monkeypatch):
     def move_the_users(journal, pending):
         monkeypatch.setattr(Journal, "begin_write", begin_write)
