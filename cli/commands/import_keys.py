@@ -451,8 +451,10 @@ async def _finish(job: Job, importers: Sequence[Importer], arrivals: Arrivals) -
     counts = await arrivals.count()
     why_kept = ""
     if job.copy:
-        for importer in importers if counts.deleted else ():  # they may have been lost in a crash
-            await importer.check_receivers()
+        for importer in importers:
+            if counts.deleted:  # the count cannot tell deleted keys from those lost in a crash
+                await importer.check_receivers()
+            importer.journal.finish_copy()
     elif counts.missing or counts.evicted:
         why_kept = TARGET_IS_FULL
     else:

@@ -41,7 +41,7 @@ class Import(Command):
     examples = (
         "  shoal import 7000 --from OLD:6379             moves every database that the target also has\n"
         "  shoal import 7000 --from OLD:6379 --copy      leaves the keys there as well\n"
-        "  shoal import 7000 --from OLD:6379 --copy --prune     later: sends only changes and deletions\n"
+        "  shoal import 7000 --from OLD:6379 --copy --prune    later: sends only changes and deletions\n"
         "  shoal import 7000 --from STAGING:7000 --copy --match 'user:*'    copies a part of a cluster\n"
         "  shoal import 7000 --from redis://OLD/2        moves only database 2\n"
         "  shoal import redis://NEW/1 --from redis://OLD/0      moves only database 0, into database 1\n"

@@ -37,6 +37,7 @@ CREATE TABLE IF NOT EXISTS copies (
     key BLOB UNIQUE, source_digest, source_expiry, target_digest, target_expiry, term, is_created, run
 );
 CREATE TABLE IF NOT EXISTS records (record BLOB, run);
+CREATE TABLE IF NOT EXISTS finished_copies (run INTEGER PRIMARY KEY);
 """
 # Release 0.6 did not tell adopted keys from overwritten ones. As adopted ones, they are never deleted.
 _UPGRADE = """
@@ -146,6 +147,13 @@ class Journal:
     def begin_run(self, source: Lineage) -> None:
         with self._database:
             self._database.execute("INSERT INTO runs VALUES (?, ?)", (self._run, source.encode()))
+
+    def finish_copy(self) -> None:
+        with self._database:
+            self._database.execute("INSERT INTO finished_copies VALUES (?)", (self._run,))
+
+    def is_finished_copy(self, run: int) -> bool:
+        return bool(self._value("SELECT 1 FROM finished_copies WHERE run = ?", run))
 
     def lineage_of(self, run: int) -> Lineage | None:
         """Return the source's processes at the start of a run, unless a release before 0.7 made it."""

@@ -182,8 +182,11 @@ class KeyCopier:
         return is_confirmed and self._source.is_same(entry.source, value.fingerprint)
 
     def _may_replace(self, value: Value, entry: Entry | None) -> bool:
-        """Whether `--replace` applies. A move spares a value that a client has written since we sent ours."""
-        if entry and self._moves:
+        """Whether `--replace` applies. A move spares a value that a client has written since we sent ours.
+
+        After a finished copy, such values are rather those of a trial run on the target.
+        """
+        if self._replace and entry and self._moves and not self._journal.is_finished_copy(entry.run):
             was_created = entry.is_created and self._source.is_same(entry.source, value.fingerprint)
             if was_created or self._has_arrived(value, entry):
                 return False

@@ -101,6 +101,15 @@ def test_a_move_after_a_copy_takes_all_keys(pair):
     assert target.ask("GET", "changed") == "new"
 
 
+def test_a_move_with_replace_overwrites_what_a_trial_has_written_since_a_copy(pair):
+    source, target = pair
+    fill(source, "key")
+    copy(source, target)
+    fill(target, "key", value="trial")
+    assert shoal("import", target.address, "--from", source.address, "--replace").status == 0
+    assert target.ask("GET", "key") == "old"
+
+
 def test_replace_restores_an_expiry_that_only_the_target_has_changed(pair):
     source, target = pair
     for node, key, seconds in ((source, "copied", 9000), (source, "found", 9000), (target, "found", 100)):
