@@ -104,7 +104,8 @@ class Record(NamedTuple):
 
     def split(self, positions: Sequence[int]) -> tuple[Record, Record]:
         """Return the entries at these ascending positions, which are usually few, and the others."""
-        columns: list[list[Any]] = list(map(list, self))  # two fields may share one list
+        fields: Iterable[list[Any]] = self
+        columns = [field.copy() for field in fields]  # two fields may share one list
         chosen = [[column.pop(at) for at in reversed(positions)] for column in columns]
         return Record(*chosen), Record(*columns)
 
