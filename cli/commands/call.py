@@ -55,9 +55,10 @@ async def run_call(
                 await link.select(database)
                 return await link.call(*command)
             except CliError as failure:
-                return ReplyError(str(failure))
+                return ReplyError(passwords.hide(str(failure)))
 
         printer.step(f"Calling {' '.join(hide_in_command(command))}")
+        passwords = printer.passwords
         printer.passwords = PasswordFilter()  # a reply is data, even if it equals the URL of the seed
         placement = await read_placement(cluster) if covers_all_keys else None
         replies = await for_each(nodes, call)

@@ -20,8 +20,12 @@ _URL_WITHOUT_HOST = re.compile(r"://[^:/@\[]*(:(?![0-9]*(?:$|[/?#,\s]))[^@]+)$")
 _BARE_LOGIN = re.compile(r"[^:]*:(?![0-9]+@[0-9]+$)(.+@)", re.DOTALL)
 _PARAMETER = re.compile(r"(?i)password=[^&]+")
 _PASSWORD_OPTION = re.compile(r"(?i)-a|--pa?|--?[\w-]*(pas|pw|auth|secret|token)[\w-]*")
-_ECHOED_LOGIN = re.compile(r"(?i)(unknown command ['`](?:AUTH|HELLO|MIGRATE)['`]), with args .*['`],? ?")
+_ECHOED_LOGIN = re.compile(
+    r"(?i)(unknown command ['`](?:AUTH|HELLO|MIGRATE|-[\w-]+)['`]), with args .*['`],? ?"
+)
 """A server that lacks a command repeats its arguments."""
+_LOGIN_OPTIONS = ("-a", "--pass", "--password")
+"""After the address, these become words of the command."""
 _BEFORE_PASSWORD = re.compile(r"(?i)auth2?|requirepass|\w+auth|[\w-]+-pass(word)?")
 
 
@@ -98,6 +102,6 @@ def hide_in_command(words: Sequence[str]) -> list[str]:
             is_secret = words[index].startswith((">", "<"))
         else:
             is_secret = name in ("CONFIG SET", "SENTINEL SET") and follows_name is not None
-        if is_secret:
+        if is_secret or words[index - 1] in _LOGIN_OPTIONS:
             shown[index] = HIDDEN_PASSWORD
     return shown

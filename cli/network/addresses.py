@@ -39,6 +39,11 @@ class Address:
     def is_socket(self) -> bool:
         return isinstance(self.host, SocketPath) and not self.port
 
+    @property
+    def tcp_host(self) -> str:
+        """The host on which the server has its other ports."""
+        return LOCAL_HOST if self.is_socket else self.host
+
     def __str__(self) -> str:
         if self.is_socket:
             return str(self.host)

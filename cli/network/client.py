@@ -16,7 +16,7 @@ from shoal.cli.errors import CliError, ConnectionLostError, ReplyError
 from shoal.cli.network.addresses import LOCAL_HOST, Address
 from shoal.cli.network.blocking import encode_command
 from shoal.cli.network.command_table import CommandTable
-from shoal.cli.network.replies import Limits, MalformedReplyError, Reply, ReplyParser
+from shoal.cli.network.replies import Limits, MalformedReplyError, Reply, ReplyParser, SkippedReply
 from shoal.cli.network.tls import CertificateError, TlsOptions
 from shoal.cli.tasks import for_each
 from shoal.support.error_texts import KnownError
@@ -56,14 +56,6 @@ class Credentials:
 
     def name(self, address: Address) -> str:
         return f"{self.side} {address}".lstrip()
-
-
-class SkippedReply(ReplyError):  # noqa: N818 - it takes the place of a reply
-    """Stands for a string or an array that was dropped, because its pipeline had returned too much."""
-
-    def __init__(self, size: int) -> None:
-        super().__init__(f"a reply of {size} bytes was skipped")
-        self.size = size
 
 
 class Client:
@@ -146,6 +138,7 @@ class Client:
             raise ConnectionLostError(f"{self.address}: {problem}") from problem
 
     async def _receive(self, count: int, max_bytes: float) -> list[Reply]:
+        self._parser.longest_kept = max_bytes
         while len(self._ready) < count:
             data = await self._stream.receive_some(_RECEIVE_BYTES)
             if not data:

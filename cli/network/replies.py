@@ -11,6 +11,7 @@ Source: the RESP protocol specification, version 2 (the tool never sends HELLO, 
 from __future__ import annotations
 
 from dataclasses import dataclass
+from math import inf
 
 from shoal.cli.errors import CliError, ReplyError
 from shoal.cli.network.short_replies import parse_flat_arrays, parse_scalars
@@ -20,6 +21,14 @@ Reply = bytes | int | ReplyError | list["Reply"] | None
 
 class MalformedReplyError(CliError):
     """The bytes are not a RESP2 reply, or the reply exceeds the limits."""
+
+
+class SkippedReply(ReplyError):  # noqa: N818 - it takes the place of a reply
+    """Stands for a string or an array that was dropped, because it was too much to keep."""
+
+    def __init__(self, size: int) -> None:
+        super().__init__(f"a reply of {size} bytes was skipped")
+        self.size = size
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,6 +64,9 @@ class ReplyParser:
 
     def __init__(self, limits: Limits | None = None) -> None:
         self.limits = limits or Limits()
+        self.longest_kept = inf
+        """A reply that is a longer string is not buffered, and becomes a `SkippedReply`."""
+        self._to_skip = 0
         self._buffer = bytearray()
         self._position = 0
         self._searched_to = 0
@@ -64,7 +76,9 @@ class ReplyParser:
 
     def feed(self, data: bytes) -> list[Reply]:
         """Return the replies that `data` completes. After MalformedReplyError, close the connection."""
-        self._buffer += data
+        skipped = min(self._to_skip, len(data))
+        self._to_skip -= skipped
+        self._buffer += data[skipped:]
         replies: list[Reply] = []
         while True:
             self._take_short_values(replies)
@@ -164,13 +178,17 @@ class ReplyParser:
             raise MalformedReplyError(f"the server sent {digits[:32]!r} where a number belongs")
         return int(digits)
 
-    def _bulk(self, length: int, start: int) -> bytes | _Incomplete | None:
+    def _bulk(self, length: int, start: int) -> bytes | SkippedReply | _Incomplete | None:
         if length == -1:
             return None
         if not 0 <= length <= self.limits.bulk:
             raise MalformedReplyError(f"the server announced a string of {length} bytes")
         end = self._position + length
         if len(self._buffer) < end + 2:
+            if length > self.longest_kept and not self._open_arrays:
+                self._to_skip = end + 2 - len(self._buffer)
+                self._position = len(self._buffer)
+                return SkippedReply(length)
             self._spent_bytes -= self._position - start
             self._position = start
             self._searched_to = start

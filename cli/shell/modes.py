@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from shoal.cli.console.output import escape
+from shoal.cli.console.passwords import PasswordFilter
 from shoal.cli.console.terminal import print_stderr
 from shoal.cli.errors import CliError, ConnectionLostError, OutputError
 from shoal.cli.network.blocking import Frame
@@ -105,6 +106,9 @@ class Shell:
             if name == b"SHUTDOWN":
                 return
             raise
+        if reply.is_error:  # it may repeat the arguments
+            passwords = PasswordFilter(list(map(os.fsdecode, command)))
+            reply = Frame(reply.kind, os.fsencode(passwords.hide(os.fsdecode(reply.data))))
         if reply.kind in "$=" and _REPORTS & {name, b" ".join(command[:2]).upper()}:
             reply = Frame("=", reply.data.removesuffix(b"\n"))
         self._print(reply.checked() if self._stops_on_error else reply)

@@ -70,7 +70,7 @@ class Endpoints:
 
     def _preferred(self, entry: NodeEntry) -> Address:
         if self.endpoint_type is EndpointType.UNKNOWN:
-            return Address(self.seed.host, entry.port)
+            return Address(self.seed.tcp_host, entry.port)
         if self.endpoint_type is EndpointType.HOSTNAME and entry.hostname:
             return Address(entry.hostname, entry.port)
         return node_address(entry, self.seed)

@@ -21,7 +21,7 @@ async def find_plain_port(node: Client, credentials: Credentials) -> Address:
         case ReplyError():
             raise ReplyError(f"{reply} (asking {node.address} for its plain port, for a database above 0)")
         case [_, bytes() as port] if port.isdigit() and len(port) <= 5 and 0 < int(port) <= MAX_PORT:
-            return Address(node.address.host, int(port))
+            return Address(node.address.tcp_host, int(port))
     raise CliError(f"{node.address} has no plain port, which a whole database needs; set its {directive}")
 
 

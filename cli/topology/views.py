@@ -494,4 +494,4 @@ class Topology:
 
 def node_address(entry: NodeEntry, reached_at: Address) -> Address:
     """The node's address. If it has no IP yet, use the host at which we reached the seed."""
-    return Address(entry.host or reached_at.host, entry.port)
+    return Address(entry.host or reached_at.tcp_host, entry.port)

@@ -13,9 +13,9 @@ from typing import NamedTuple
 from shoal.cli.console.output import text_of
 from shoal.cli.errors import CliError, ReplyError
 from shoal.cli.network.asking import KeyClient
-from shoal.cli.network.client import Client, Pipeline, SkippedReply
+from shoal.cli.network.client import Client, Pipeline
 from shoal.cli.network.command_table import CommandTable
-from shoal.cli.network.replies import Reply
+from shoal.cli.network.replies import Reply, SkippedReply
 from shoal.cli.topology.discovery import Cluster
 from shoal.cli.topology.info import parse_info_reply
 from shoal.cli.topology.info_fields import keys_by_database
@@ -216,8 +216,11 @@ class Dataset(Router):
         before, payloads, after = await self.call_each(
             keys, read_expiry, b"DUMP", read_expiry, max_bytes=max_bytes
         )
-        if ReplyError in map(type, payloads.values()):
-            refused = [key for key, payload in payloads.items() if type(payload) is ReplyError]
+        if None in payloads.values():
+            for key, payload in payloads.items():
+                if payload is None and _NO_KEY not in (before[key], after[key]):
+                    payloads[key] = ReplyError("DUMP returns nothing for it")
+        if refused := [key for key, payload in payloads.items() if type(payload) is ReplyError]:
             built = await read_as_payloads(self, refused, max_bytes)
             self.has_dump &= not built
             payloads |= built

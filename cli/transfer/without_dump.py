@@ -7,8 +7,8 @@ from contextlib import suppress
 
 from shoal.cli.errors import ReplyError
 from shoal.cli.network.asking import KeyClient
-from shoal.cli.network.client import Command, SkippedReply
-from shoal.cli.network.replies import Reply
+from shoal.cli.network.client import Command
+from shoal.cli.network.replies import Reply, SkippedReply
 from shoal.cli.transfer.router import Column, Router
 from shoal.cli.values.chunks import CHUNKED_TYPES
 from shoal.cli.values.whole_values import reader_for

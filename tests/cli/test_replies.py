@@ -97,3 +97,15 @@ def test_limits_are_per_reply_not_per_connection() -> None:
     parser = ReplyParser(Limits(total=100, elements=10))
     for _ in range(50):
         assert parser.feed(b"*5\r\n" + b":1\r\n" * 5) == [[1] * 5]
+
+
+@pytest.mark.parametrize("step", [1, 7, 50])
+def test_a_string_that_is_too_long_to_keep_is_never_buffered(step):
+    data = b":1\r\n$200\r\n" + b"x" * 200 + b"\r\n$2\r\nok\r\n"
+    parser = ReplyParser()
+    parser.longest_kept = 100
+    replies = []
+    for start in range(0, len(data), step):
+        replies += parser.feed(data[start : start + step])
+        assert len(parser._buffer) < 10
+    assert (replies[0], replies[1].size, replies[2:]) == (1, 200, [b"ok"])

@@ -176,6 +176,22 @@ def test_a_server_that_lacks_auth_cannot_make_the_tool_repeat_the_password(tmp_p
             assert "unknown command 'AUTH'" in text and "Zm9v" not in text
 
 
+@pytest.mark.processes
+def test_a_login_that_ends_up_in_a_command_is_not_repeated(tmp_path, capfd):
+    with running_node(tmp_path) as node:
+        assert "Zm9v" not in printed(capfd, "call", node.address, "-a", "Zm9v", "PING")
+        assert "Zm9v" not in printed(capfd, "cli", "-e", node.address, "NO-SUCH", "-u", "redis://:Zm9v@host")
+
+
+@pytest.mark.processes
+def test_a_cluster_node_is_healthy_through_its_socket(tmp_path):
+    with TemporaryDirectory() as short:
+        directives = ("--cluster-enabled", "yes", "--unixsocket", f"{short}/socket")
+        with running_node(tmp_path, *directives) as node:
+            assert shoal("create", node.address, "--yes").status == 0
+            assert shoal("why", f"unix://{short}/socket").status == 0
+
+
 @pytest.mark.parametrize(
     "shown",
     [

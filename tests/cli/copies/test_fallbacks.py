@@ -158,10 +158,13 @@ def test_a_user_who_may_only_read_needs_neither_dump_nor_a_transaction(servers):
     succeeds("compare", source.address, target.address)
 
 
-def test_a_hash_in_an_unknown_encoding_is_moved(servers):
+@pytest.mark.parametrize(
+    "reply", [bulk(seal(b"\x1f\x01\x02", 15)), b"$-1\r\n"], ids=["newer encoding", "nothing"]
+)
+def test_a_hash_is_moved_whatever_dump_returns(servers, reply):
     source, target = servers
     write(source, {"hash": VALUES["hash"]})
-    with stand_in(source, answers("DUMP", bulk(seal(b"\x1f\x01\x02", 15))), lacks("EVAL")) as origin:
+    with stand_in(source, answers("DUMP", reply), lacks("EVAL", "MIGRATE")) as origin:
         succeeds("import", target.address, "--from", origin)
     assert (source.ask("DBSIZE"), target.ask("HGETALL", "hash")) == (0, ["b", "2", "a", "1"])
 
