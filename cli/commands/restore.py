@@ -33,12 +33,13 @@ from shoal.cli.topology.health import check_slots
 from shoal.cli.topology.info_fields import keys_by_database, parse_info
 from shoal.cli.topology.liveness import require_readable_owners
 from shoal.cli.topology.reports import print_check
-from shoal.cli.topology.standalone import SingleConnection, StandaloneGroup, open_any
+from shoal.cli.topology.standalone import SingleConnection, StandaloneGroup
 from shoal.cli.transfer.arrivals import ArrivalCounts, open_arrivals, print_result
 from shoal.cli.transfer.conflicts import ConflictSummary, open_conflicts
 from shoal.cli.transfer.dataset import Dataset
 from shoal.cli.transfer.key_restorer import KeyRestorer
 from shoal.cli.transfer.memory_check import MemoryCheck
+from shoal.cli.transfer.sources import open_target
 from shoal.cluster.slot_sets import ALL_SLOTS, bits_of
 from shoal.cluster.slots import SLOT_COUNT, home_slot, key_slot
 from shoal.cluster.state.handoff_state import HANDOFFS_FIELD, parse_handoffs
@@ -81,7 +82,7 @@ async def run_restore(
         if asks and not confirm(printer, f"Overwrite the keys of {seed} with {source}?", assume_yes=False):
             printer.document({})
             return 1
-        cluster = await stack.enter_async_context(open_any(seed, credentials))
+        cluster = await stack.enter_async_context(open_target(seed, credentials, options.timeout_ms))
         _require_writable(cluster, printer)
         used = {
             path: await _map_databases(path, keys, choice, cluster, printer) for path, keys in sizes.items()

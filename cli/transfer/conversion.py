@@ -5,7 +5,7 @@ from __future__ import annotations
 import struct
 from collections.abc import Sequence
 
-from shoal.cli.transfer.formats import Format, has_field_ttls
+from shoal.cli.transfer.formats import Format, has_field_ttls, has_member_ttls
 from shoal.cli.values.fingerprints import FOOTER_BYTES
 from shoal.node.persistence import dump_payload
 from shoal.node.persistence import rdb_format as rdb
@@ -77,4 +77,6 @@ def describe(payload: bytes) -> str:
             return "a stream with idempotent producers or released entries"
         case _ if has_field_ttls(payload):
             return "a hash whose fields expire"
+        case _ if has_member_ttls(payload):
+            return "a set whose members expire"
     return "a value in a newer format"

@@ -1,4 +1,4 @@
-"""Which DUMP payloads a server reads, as its INFO tells. No I/O."""
+"""Which DUMP payloads a server reads, as its INFO tells, and what their types hold. No I/O."""
 
 from __future__ import annotations
 
@@ -10,6 +10,8 @@ _RDB_VERSIONS = {(8, 8): 14, (8, 6): 13, (7, 4): 12, (7, 2): 11, (7, 0): 10, (5,
 """The first release of Redis with each version. Valkey reports itself as Redis 7.2."""
 _OLDEST_RDB_VERSION = 6
 _EXPIRING_HASHES = tuple(bytes([kind]) for kind in range(22, 26))
+_EXPIRING_SETS = (bytes([34]), bytes([35]))
+_LAST_KNOWN_TYPE = 35
 
 
 class Format(NamedTuple):
@@ -45,6 +47,15 @@ def lacks_field_ttls(info: Mapping[str, str]) -> bool:
 def has_field_ttls(payload: bytes) -> bool:
     """Whether a payload is that of a hash whose fields can expire, in Redis's or Valkey's encoding."""
     return payload.startswith(_EXPIRING_HASHES)
+
+
+def has_member_ttls(payload: bytes) -> bool:
+    """Whether a payload is that of a set whose members expire, as in Redis 8.12."""
+    return payload.startswith(_EXPIRING_SETS)
+
+
+def has_unknown_type(payload: bytes) -> bool:
+    return payload[:1] > bytes([_LAST_KNOWN_TYPE])
 
 
 def _release(text: str) -> tuple[int, ...]:

@@ -18,7 +18,7 @@ from shoal.cli.network.client import Pipeline
 from shoal.cli.network.command_table import CommandTable, Template
 from shoal.cli.network.replies import Reply
 from shoal.cli.transfer.dataset import Batch, Dataset, Value
-from shoal.cli.transfer.formats import has_field_ttls
+from shoal.cli.transfer.formats import has_field_ttls, has_member_ttls, has_unknown_type
 from shoal.cli.transfer.plain_strings import plain_strings
 from shoal.cli.transfer.request_limits import RequestTooLargeError
 from shoal.cli.transfer.router import Column
@@ -37,6 +37,8 @@ class Unsupported:
         self.total = 0
         self._messages: dict[tuple[int, bytes], str] = {}
         self._has_other_reasons = False
+        self.unknown_encoding: bytes | None = None
+        """A key that commands have copied, although its payload may hold more than those read."""
         self.has_foreign_field_ttls = False
         """Whether the target has taken hashes with field TTLs, as an emulation of an older one does."""
 
@@ -59,6 +61,11 @@ class Unsupported:
             self._messages[database, key] = message
 
     def report(self, printer: Printer) -> None:
+        if self.unknown_encoding is not None:
+            printer.warning(
+                f"Some keys, such as {text_of(self.unknown_encoding)}, have an encoding that the tool does "
+                "not know. Their copies have only what the usual commands of their types read."
+            )
         if self.has_foreign_field_ttls:
             printer.warning(
                 "Some hashes have fields with TTLs, which the version of the target lacks. "
@@ -202,6 +209,9 @@ class PayloadWriter:
 
     async def _stage(self, stager: Stager, value: Value, reason: CliError) -> Value | None:
         key, payload = value.key, value.payload
+        if has_member_ttls(payload):  # the set's commands would drop them
+            self.unsupported.add(self.target.database, key, payload)
+            return None
         is_small = len(payload) <= _SMALL_BYTES
         try:
             staged = await stager.stage(key, is_small=is_small, has_field_ttls=has_field_ttls(payload))
@@ -209,6 +219,8 @@ class PayloadWriter:
             await stager.discard(key)
             await self._give_up(value, reason, failure)
             return None
+        if has_unknown_type(payload):
+            self.unsupported.unknown_encoding = key
         # With the payload's fingerprint, later runs and a move treat the key like any other.
         if is_small and (await self.source.dump([key])).payloads.get(key) == payload:
             return staged._replace(fingerprint=staged.fingerprint._replace(digest=value.fingerprint.digest))

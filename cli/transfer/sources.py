@@ -1,4 +1,4 @@
-"""Connect to the sides of an import or a comparison, whatever kind of server they are."""
+"""Connect to the sides of an import, a restore or a comparison, whatever kind of server they are."""
 
 from __future__ import annotations
 

@@ -147,10 +147,13 @@ class Stager:
         name = self._name_for(key)
         before = await read_chunked_digest(link, key)
         if type_name == STREAM:
-            stream = StreamCommands(link, key, name)
-            async for commands in stream.content():
-                await self._write(name, commands)
-            await self._write(name, stream.counters, may_be_unknown=True)
+            try:
+                counters = await StreamCommands(link, key, name, partial(self._write, name)).copy()
+            except ReplyError as error:
+                if KnownError.REPEATED_STREAM_COMMAND.matches(error):  # it ran again after a lost reply
+                    return None
+                raise
+            await self._write(name, counters, may_be_unknown=True)
         elif isinstance(document := await link.call("JSON.GET", key), bytes):
             await self._write(name, [("JSON.SET", name, "$", document)])
         copied = await self._target.on_owner(name, partial(read_chunked_digest, key=name))

@@ -44,6 +44,7 @@ class KnownError(Enum):
     """SETSLOT names a replica, as the source or as the target."""
     ALREADY_OWNER = r"already the owner"
     SLOT_HAS_KEYS = r"still hold keys"
+    REPEATED_STREAM_COMMAND = r"^BUSYGROUP|ID specified in XADD is equal or smaller"
     PAYLOAD_VERSION = r"^ERR DUMP payload version"
     PAYLOAD_FORMAT = r"^ERR (Bad data format|Unsupported)"
     LIBRARY_TOO_SLOW = r"FUNCTION LOAD timeout"

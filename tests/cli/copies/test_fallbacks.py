@@ -9,7 +9,7 @@ import pytest
 from shoal.cli.transfer import dataset, verifier
 from shoal.node.persistence.rdb_primitives import seal
 from tests.cli.conftest import shoal
-from tests.cli.copies.stand_in import answers, bulk, lacks, once, stand_in
+from tests.cli.copies.stand_in import answers, bulk, hang_up, lacks, once, stand_in
 from tests.peers import REDIS62_SERVER, STACK88_SERVER, needs
 from tests.processes.nodes import running_node
 
@@ -167,6 +167,23 @@ def test_a_hash_is_moved_whatever_dump_returns(servers, reply):
     with stand_in(source, answers("DUMP", reply), lacks("EVAL", "MIGRATE")) as origin:
         succeeds("import", target.address, "--from", origin)
     assert (source.ask("DBSIZE"), target.ask("HGETALL", "hash")) == (0, ["b", "2", "a", "1"])
+
+
+@pytest.mark.parametrize(("kind", "copies", "text"), [(34, 0, "members expire"), (60, 1, "does not know")])
+def test_a_payload_that_may_hold_more_than_commands_read_is_not_passed_over(servers, kind, copies, text):
+    source, target = servers
+    write(source, {"set": "SADD @ a"})
+    with stand_in(source, answers("DUMP", bulk(seal(bytes([kind, 1]), 17)))) as origin:
+        assert text in shoal("import", target.address, "--from", origin, "--copy").out
+    assert target.ask("DBSIZE") == copies
+
+
+def test_a_stream_is_staged_again_if_a_reply_is_lost(servers):
+    source, target = servers
+    write(source, {"stream": STREAM})
+    with stand_in(target, lacks("RESTORE"), once("XADD", hang_up, skip=10)) as to:
+        succeeds("import", to, "--from", source.address, "--copy")
+    succeeds("compare", source.address, target.address)
 
 
 @needs(REDIS62_SERVER)
