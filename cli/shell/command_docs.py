@@ -50,6 +50,13 @@ class CommandDocs:
     def __contains__(self, name: str) -> bool:
         return (name,) in self._docs
 
+    def has_command(self, words: Sequence[str]) -> bool:
+        """Whether these words begin with a command of the server or the prompt, and any subcommand exists."""
+        name = tuple(word.upper() for word in words[:2])
+        if len(name) == 2 and self._names_after(name[:1]):
+            return name in self._docs
+        return any(first in self or first in (*_OWN_COMMANDS, "?", ":SET") for first in name[:1])
+
     def help(self, topic: Sequence[str]) -> str | None:
         """Describe a command with its subcommands, a group, or the shell. Returns None for anything else."""
         if not topic:

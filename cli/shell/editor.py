@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator, Sequence
 
 from prompt_toolkit import PromptSession
 from prompt_toolkit.application import get_app
@@ -28,7 +28,7 @@ _MAX_ASSISTED_LENGTH = 4096
 class Editor:
     """Reads lines with hints, completion and a history. The caller keeps `docs` up to date."""
 
-    def __init__(self) -> None:
+    def __init__(self, may_be_command: Callable[[Sequence[bytes]], bool]) -> None:
         self.docs = CommandDocs()
         self.shows_hints = True
         self.prompt = ""
@@ -37,7 +37,7 @@ class Editor:
         if isinstance(output, Vt100_Output):
             output.enable_cpr = False  # each line would wait for the terminal to report its cursor
         self._session = PromptSession[str](
-            history=_History(),
+            history=_History(may_be_command),
             completer=_Completer(self),
             complete_style=CompleteStyle.READLINE_LIKE,
             complete_while_typing=False,
@@ -118,10 +118,14 @@ class _Hint(Processor):
 
 
 class _History(History):
-    """Keeps secrets out of the session's history and the file. Each line of a paste is an entry."""
+    """Keeps secrets out of the session's history and the file. Each line of a paste is an entry.
 
-    def __init__(self) -> None:
+    An unknown command can be recalled, but is not saved: it may be a mistyped AUTH, or a bare password.
+    """
+
+    def __init__(self, may_be_command: Callable[[Sequence[bytes]], bool]) -> None:
         super().__init__()
+        self._may_be_command = may_be_command
         self._file = HistoryFile()
 
     def load_history_strings(self) -> Iterator[str]:
@@ -133,4 +137,6 @@ class _History(History):
                 super().append_string(line)
 
     def store_string(self, string: str) -> None:
-        self._file.append(os.fsencode(string))
+        line = os.fsencode(string)
+        if self._may_be_command(split_words(line)):
+            self._file.append(line)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Sequence
+from itertools import dropwhile
 
 from shoal.cli.console.output import escape
 from shoal.cli.errors import CliError
@@ -39,6 +40,12 @@ class Help:
         if not self._docs:
             return Frame("-", f"help needs the server's COMMAND DOCS: {self._failure}".encode())
         return Frame("-", f"no such command or group. The groups: {' '.join(self._docs.groups)}".encode())
+
+    def may_be_command(self, line: Sequence[bytes]) -> bool:
+        """Whether these words may be a command. Without docs any may, unless the server wants a login."""
+        words = [os.fsdecode(word) for word in dropwhile(bytes.isdigit, line)]
+        can_tell = bool(self._docs) or "NOAUTH" in self._failure
+        return self._docs.has_command(words) or not can_tell
 
     def _fetch(self) -> None:
         self._tried_login = self._session.login

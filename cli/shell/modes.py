@@ -8,7 +8,7 @@ import re
 import sys
 import time
 from argparse import Namespace
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import closing, suppress
 from functools import cached_property
 from pathlib import Path
@@ -72,13 +72,13 @@ def _build_command(options: Namespace) -> list[bytes]:
     return [b"EVAL", Path(options.eval).read_bytes(), b"%d" % keys, *words[:keys], *words[keys + 1 :]]
 
 
-def _open_editor() -> Editor | None:
+def _open_editor(may_be_command: Callable[[Sequence[bytes]], bool]) -> Editor | None:
     """Return the line editor, or None if the output is no capable terminal. `input` then reads the lines."""
     with suppress(ImportError):
         if sys.stdout.isatty() and os.environ.get("TERM") not in ("dumb", "unknown"):
             from shoal.cli.shell.editor import Editor
 
-            return Editor()
+            return Editor(may_be_command)
     with suppress(ImportError):
         import readline  # noqa: F401 - gives input() line editing
     return None
@@ -142,7 +142,7 @@ class Shell:
 
     def interact(self) -> None:
         """Prompt until the end of input. Ctrl-C cancels the line, a blocked command or a subscription."""
-        editor = _open_editor()
+        editor = _open_editor(self._help.may_be_command)
         while True:
             try:
                 if editor:
@@ -151,9 +151,11 @@ class Shell:
                 if not self.execute_line(os.fsencode(line), may_repeat=True):
                     return
             except KeyboardInterrupt:
+                print_stderr("")
                 if editor:
                     editor.cancel()
-                print_stderr("")
+                    with suppress(CliError, KeyboardInterrupt):  # the prompt then says "not connected"
+                        self._session.connection()
             except EOFError:
                 print_stderr("", end="" if editor else "\n")
                 return

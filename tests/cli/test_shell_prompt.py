@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import os
+import signal
 import subprocess
 import sys
 from contextlib import closing, contextmanager
+from functools import partial
 
 import pytest
 
@@ -55,6 +57,7 @@ def prompt(*arguments):
         with subprocess.Popen(shoal_command("cli", *arguments), env=environment, **streams) as shell:
             try:
                 terminal.expect(r"\d> ")
+                terminal.interrupt = partial(shell.send_signal, signal.SIGINT)
                 yield terminal
                 os.write(terminal.ours, f"{CTRL_U}quit\r".encode())
                 assert terminal.read() and shell.wait(DEADLINE_SECONDS) == 0
@@ -66,6 +69,7 @@ def prompt(*arguments):
 @with_a_node
 def test_two_sessions_in_a_terminal(server, history):
     with prompt("-p", str(server.port)) as terminal:
+        terminal.expect("unknown command", after=f"auht {PASSWORD}\r")
         terminal.expect("needs the server's COMMAND DOCS: NOAUTH", after="help get\r")
         terminal.expect(r"OK\s+\S+> \s*\Z", after=f"auth {PASSWORD}\r")
         terminal.expect(r"> help get\s*\Z", after=UP)
@@ -76,11 +80,16 @@ def test_two_sessions_in_a_terminal(server, history):
         terminal.expect(r"> set k v *\n\S+> \s*\Z", after=CTRL_C)
         paste = f"\x1b[200~multi\nAUTH {PASSWORD}\ndiscard\n2 incr n\x1b[201~\r"
         terminal.expect(r"QUEUED\s+OK\s+\(integer\) 1\s+\(integer\) 2\s+\S+> \s*\Z", after=paste)
-    kept = ["help get", "getrange k 0 1", "multi", "discard", "2 incr n", "quit"]
+        terminal.expect("unknown subcommand", after=f"acl setusr ada >{PASSWORD}\r")
+        terminal.expect("unknown command", after=f"{PASSWORD}\r")
+        terminal.expect(r'"news"\s+3\) \(integer\) 1', after="subscribe news\r")
+        terminal.interrupt()
+        terminal.expect(r"\d> \s*\Z")
+    kept = ["help get", "getrange k 0 1", "multi", "discard", "2 incr n", "subscribe news", "quit"]
     assert history.read_text().splitlines() == kept
     assert history.stat().st_mode & 0o777 == 0o600
     with prompt("-u", server.url) as terminal:
-        terminal.expect(r"> 2 incr n ", after=UP * 2)
+        terminal.expect(r"> 2 incr n ", after=UP * 3)
 
 
 @with_a_node
