@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import shlex
 from pathlib import Path
 
 from shoal.cli.console.output import Printer
 from shoal.cli.errors import CliError
 from shoal.cli.local.descriptions import configured_values
-from shoal.cli.local.membership import claimants_of, read_membership
+from shoal.cli.local.membership import claimants_of, read_membership, shard_peers
 from shoal.cli.local.nodes import kill_processes, stop_processes
 from shoal.cli.local.other_servers import container_advice
 from shoal.cli.local.ports import node_at, require_free_ports
@@ -99,26 +98,38 @@ async def _restart(
     """Stop a node if it runs, and start it again. If its files are gone, an empty node replaces it."""
     require_restartable(cluster)
     process = cluster.process_of(port)
-    has_only_copy = process.is_alive() and not (cluster.standalone or cluster.replicas)
-    if has_only_copy and not node_directory(directory, port).exists():
-        raise CliError(
-            f"the folder of node {port} is gone, so its memory has the only copy of its keys",
-            [f"To keep them, first run: shoal backup {port} FOLDER", f"Then: shoal kill {port}"],
-        )
+    if process.is_alive() and not (cluster.standalone or node_directory(directory, port).exists()):
+        _require_other_copy(directory, cluster, port)
     await _stop(directory, process, printer)
     members = read_membership(directory, cluster)
     if port not in members.lost:
         return await start_node(directory, cluster, port, credentials)
-    others = map(cluster.process_of, members.intact.ports)
-    if not all(other.is_alive() and not other.is_paused() for other in others):
+    if not all(_is_running(cluster, other) for other in members.intact.ports):
         raise CliError(
             f"the files of node {port} are gone, and all other nodes must run to replace it",
-            [f"Run: shoal up --ensure --dir {shlex.quote(str(directory))}"],
+            [f"Run: {cluster.ensure_command}"],
         )
     from shoal.cli.commands.lost_folders import replace_lost_nodes  # it imports most of the tool
 
     await replace_lost_nodes(directory, members, [port], credentials, printer)
     return require_state(directory).process_of(port)
+
+
+def _require_other_copy(directory: Path, cluster: LocalCluster, port: int) -> None:
+    """Raise CliError unless a node that cannot save has a running peer in its shard that can."""
+    peers = shard_peers(port, directory, cluster)
+    if any(_is_running(cluster, peer) for peer in peers):
+        return
+    backup = [f"To keep them, first run: shoal backup {port} FOLDER", f"Then: shoal kill {port}"]
+    raise CliError(
+        f"the folder of node {port} is gone, so its latest keys are only in memory",
+        [f"First start its shard's other nodes: {cluster.ensure_command}"] if peers else backup,
+    )
+
+
+def _is_running(cluster: LocalCluster, port: int) -> bool:
+    process = cluster.process_of(port)
+    return process.is_alive() and not process.is_paused()
 
 
 async def _stop(directory: Path, process: ProcessIdentity, printer: Printer) -> None:

@@ -1,14 +1,13 @@
 """Replace the local nodes whose folders are gone, for `shoal up` and `shoal restart`.
 
 The order protects the other copies. A lost primary's newest replica takes over before an empty node gets
-that address, because a replica of Redis would copy the empty node. A shard without any copy is left alone:
-its folders may yet return, and only `shoal fix` gives up keys.
+that address, because a replica of Redis would copy the empty node. A shard without a current copy is left
+alone: its folders may yet return, and only `shoal fix` gives up writes.
 """
 
 from __future__ import annotations
 
 import io
-import shlex
 from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping
 from contextlib import contextmanager
 from functools import partial
@@ -21,7 +20,7 @@ from shoal.cli.commands.create import replace_lost_node
 from shoal.cli.console.output import Printer
 from shoal.cli.diagnosis.reachability import best_replica
 from shoal.cli.errors import CliError, ConnectionLostError
-from shoal.cli.local.membership import Membership, mark_lost, seed_addresses
+from shoal.cli.local.membership import Membership, mark_lost, offset_to_reach, seed_addresses
 from shoal.cli.local.single_nodes import start_node
 from shoal.cli.local.startup import START_TIMEOUT, NotReadyError
 from shoal.cli.local.state import (
@@ -36,6 +35,7 @@ from shoal.cli.local.storage import Storage
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Credentials, connected
 from shoal.cli.observe.cluster_poll import poll_from_view
+from shoal.cli.observe.node_report import NodeReport
 from shoal.cli.repair.lost_nodes import Recovery, absent_owners, apply_recovery, plan_recovery, require_down
 from shoal.cli.tasks import POLL_SECONDS, for_each
 from shoal.cli.topology.discovery import Cluster, open_cluster, read_node
@@ -84,7 +84,7 @@ def _as_not_ready(local: LocalCluster) -> Iterator[None]:
     except NotReadyError:
         raise
     except CliError as failure:
-        details = [*failure.details, f"To try again, run: {_ensure_command(local)}"]
+        details = [*failure.details, f"To try again, run: {local.ensure_command}"]
         raise NotReadyError(f"cannot replace a node whose files are gone: {failure}", details) from None
 
 
@@ -95,12 +95,12 @@ def _require_no_data(directory: Path, local: LocalCluster, port: int) -> None:
     if (storage.snapshot.exists() or storage.has_aof) and not storage.nodes_file.exists():
         raise NotReadyError(
             f"node {port} has data, but {storage.nodes_file} is gone",
-            [f"Restore that file, or move {node_dir} away. Then run: {_ensure_command(local)}"],
+            [f"Restore that file, or move {node_dir} away. Then run: {local.ensure_command}"],
         )
 
 
 async def _require_copies(cluster: Cluster, local: LocalCluster, lost: Mapping[int, NodeEntry]) -> None:
-    """Raise CliError unless each primary that is down is a lost one, and has a replica with its data."""
+    """Raise CliError unless each primary that is down is a lost one, and has a replica with all its data."""
     await require_down(cluster)
     poll = poll_from_view(cluster.view, await read_states(cluster))
     owners = absent_owners(cluster.view)
@@ -108,7 +108,23 @@ async def _require_copies(cluster: Cluster, local: LocalCluster, lost: Mapping[i
         raise CliError("another primary is down too")
     if without_copy := {owner for owner in owners if best_replica(poll, poll.members[owner]) is None}:
         shards = [port for port, entry in lost.items() if {entry.id, entry.primary_id} & without_copy]
-        raise _explain_loss(cluster.seed, local, shards)
+        names = " and ".join(map(str, shards))
+        loss = f"no running node has the keys of node {names}, whose files are gone"
+        raise _explain_loss(
+            loss, "those keys, and rebuild the shard", cluster.seed, local, _scale_command(local)
+        )
+    for port, entry in lost.items():
+        replica = best_replica(poll, poll.members[entry.id]) if entry.id in owners else None
+        if replica and (missing := _missing_bytes(poll.live[replica], local)):
+            loss = f"{replica} lacks {missing:,} bytes of writes of node {port}, whose files are gone"
+            raise _explain_loss(loss, "those writes", cluster.seed, local)
+
+
+def _missing_bytes(replica: NodeReport, local: LocalCluster) -> int:
+    """Return how far a replica is known to be behind. A crash with an AOF leaves no offset to compare."""
+    offset = int(replica.number("slave_repl_offset"))
+    wanted = offset_to_reach(replica.node.entry, Path(local.directory), local)
+    return max(wanted - offset, 0) if offset else 0
 
 
 async def _promote_replicas(cluster: Cluster, lost: Mapping[int, NodeEntry], printer: Printer) -> None:
@@ -130,15 +146,17 @@ async def _promote_replicas(cluster: Cluster, lost: Mapping[int, NodeEntry], pri
     await _wait_until(follow_successors, "a replica still follows the lost primary")
 
 
-def _explain_loss(seed: Address, local: LocalCluster, ports: Collection[int]) -> NotReadyError:
+def _explain_loss(
+    loss: str, given_up: str, seed: Address, local: LocalCluster, *last_steps: str
+) -> NotReadyError:
+    fix = shell_command("fix", seed, "--fix-with-unreachable-primaries", "--yes")
     return NotReadyError(
-        f"no running node has the keys of node {' and '.join(map(str, ports))}, whose files are gone",
+        loss,
         [
-            f"If you can restore the files, do so, and run: {_ensure_command(local)}",
-            "Otherwise give up those keys, and rebuild the shard:",
-            "   " + shell_command("fix", seed, "--fix-with-unreachable-primaries", "--yes"),
-            f"   {_ensure_command(local)}",
-            f"   {_scale_command(local)}",
+            "If you can restore the files, do so, and run:",
+            f"   {local.ensure_command}",
+            f"Otherwise give up {given_up}:",
+            *(f"   {step}" for step in (fix, local.ensure_command, *last_steps)),
         ],
     )
 
@@ -218,10 +236,6 @@ async def _wait_until(is_done: Callable[[], Awaitable[bool]], failure: str) -> N
         if trio.current_time() > deadline:
             raise CliError(failure)
         await trio.sleep(POLL_SECONDS)
-
-
-def _ensure_command(local: LocalCluster) -> str:
-    return f"shoal up --ensure --dir {shlex.quote(local.directory)}"
 
 
 def _scale_command(local: LocalCluster) -> str:

@@ -9,7 +9,6 @@ The oldest nodes stay, because clients know their ports.
 from __future__ import annotations
 
 import io
-import shlex
 import signal
 from collections.abc import Iterator, Sequence
 from contextlib import AbstractAsyncContextManager, AbstractContextManager, contextmanager
@@ -124,8 +123,9 @@ def _require_scalable(directory: Path, local: LocalCluster) -> None:
     for port in members.ports:
         process = local.process_of(port)
         if not local.formed or not process.is_alive() or process.is_paused():
-            start = f"shoal up --ensure --dir {shlex.quote(str(directory))}"
-            raise CliError(f"node {port} is not running; first run {start}", _removal_advice(local, port))
+            raise CliError(
+                f"node {port} is not running; first run {local.ensure_command}", _removal_advice(local, port)
+            )
 
 
 def _removal_advice(local: LocalCluster, port: int) -> list[str]:

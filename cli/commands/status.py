@@ -223,6 +223,8 @@ async def _show_cluster(
         for index, address in enumerate(ids):
             if address in processes and address not in pids and _is_refused(answers[index]):
                 advice = f"start it with shoal restart {address.port}"
+                if address.port in members.lost:
+                    advice = "its files are gone, see shoal why"
                 answers[index] = NoStatus("down", f"{address} is not running; {advice}")
     pairs = list(zip(ids, answers, strict=True))
     rows = _rows(pairs, printer)

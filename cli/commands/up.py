@@ -271,11 +271,16 @@ def _record_start(directory: Path, command: ServerCommand, nodes: LocalNodes) ->
 async def _explain(
     failure: NotReadyError, directory: Path, credentials: Credentials, printer: Printer, *, is_detached: bool
 ) -> None:
-    """Print the findings of `shoal why`, and then the failure. Their remedies need running nodes."""
+    """Print the findings of `shoal why`, and then the failure. Their remedies need running nodes.
+
+    A failure to replace lost nodes has its own remedy, and the findings would only lead back to it.
+    """
+    cluster = require_state(directory)
     findings = Printer(out=sys.stderr if printer.as_json else printer.out)
-    for seed in seed_addresses(require_state(directory))[:1]:
+    seeds = seed_addresses(cluster)
+    if seeds and not read_membership(directory, cluster).lost:
         with suppress(CliError):  # the failure then says all that is known
-            await run_why(seed, credentials, findings, text=None, kind=None, database=0, plain_port=None)
+            await run_why(seeds[0], credentials, findings, text=None, kind=None, database=0, plain_port=None)
             findings.line()
     stop = f"shoal down --dir {shlex.quote(str(directory))}" if is_detached else "Ctrl-C"
     printer.failure(

@@ -5,17 +5,19 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import asdict
 from math import inf
+from pathlib import Path
 
 from shoal.cli.commands.watching import local_cluster, local_nodes, watching
 from shoal.cli.console.output import Json, Printer
 from shoal.cli.diagnosis.clients import MIN_ROUNDS, may_be_refusing, refused_earlier
 from shoal.cli.diagnosis.finding import Finding
 from shoal.cli.diagnosis.reachability import closed_plain_ports, restart_advice
-from shoal.cli.diagnosis.root_cause import next_action
+from shoal.cli.diagnosis.root_cause import next_action, with_lost_files
 from shoal.cli.diagnosis.rules import Diagnosis, with_formatted_evidence
 from shoal.cli.diagnosis.settings import examine_settings
 from shoal.cli.diagnosis.subjects import Subject, find_subject, names_unlisted_node
 from shoal.cli.errors import CliError, ConnectionLostError
+from shoal.cli.local.membership import read_membership
 from shoal.cli.local.ports import closed_ports
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Credentials
@@ -54,6 +56,8 @@ async def run_why(
             with_formatted_evidence(each, poll)
             for each in closed_plain_ports(poll, closed_ports(local), plain_port)
         )
+        lost = read_membership(Path(local.directory), local).lost.values()
+        findings = with_lost_files(poll, findings, [entry.id for entry in lost], local.ensure_command)
     if text is None:
         text = f"db{database}" if database and poll.topology.whole_databases else "cluster"
     elif poll.is_cluster and names_unlisted_node(poll, text, kind):

@@ -6,12 +6,13 @@ each of these is right on its own, but may not work during the outage. So a symp
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import replace
 
 from shoal.cli.diagnosis.finding import Finding
 from shoal.cli.diagnosis.reachability import has_exited
 from shoal.cli.observe.cluster_poll import ClusterPoll, Member
+from shoal.cli.observe.wording import listing
 from shoal.cli.topology.remedies import shell_command
 
 _DEGRADED = frozenset(
@@ -48,12 +49,36 @@ def rank(poll: ClusterPoll, findings: Sequence[Finding]) -> list[Finding]:
     root_causes: list[Finding] = []
     for finding in sorted(findings, key=priority):
         if any(_explains(poll, root, finding) for root in root_causes):
-            ranked.append(replace(finding, is_symptom=True, safe_command="", last_resort=None))
+            ranked.append(_as_symptom(finding))
             continue
         ranked.append(_prefer_restart(poll, finding))
         if finding.cause in _SYMPTOMS:
             root_causes.append(finding)
     return ranked
+
+
+def with_lost_files(
+    poll: ClusterPoll, findings: Sequence[Finding], lost_ids: Collection[str], command: str
+) -> list[Finding]:
+    """Put the local nodes whose files are gone first. Only the tool can see that cause of their outage."""
+    lost = [member for member in poll.members.values() if member.id in lost_ids]
+    if not lost:
+        return list(findings)
+    root = Finding(
+        "files-lost",
+        f"The files of {listing(sorted(map(str, lost)))} are gone.",
+        [],
+        "Restore them if you can. Then start or replace the nodes.",
+        [member.id for member in lost],
+        can_stop_cluster=any(member.slots for member in lost),
+        safe_command=command,
+    )
+    shards = _shards(poll, root)
+    return [root, *(_as_symptom(each) if _shards(poll, each) & shards else each for each in findings)]
+
+
+def _as_symptom(finding: Finding) -> Finding:
+    return replace(finding, is_symptom=True, safe_command="", last_resort=None)
 
 
 def next_action(findings: Sequence[Finding]) -> Finding | None:

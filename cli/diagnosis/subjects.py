@@ -88,7 +88,7 @@ def find_subject(
         hint = [f"For slot {text}, add --as slot."] if is_slot and kind is None else []
         (member,) = matches
         facts = [_role(poll, member), *_database_facts(poll, among=member.slots), *hint]
-        details = _empty_databases(poll, among=member.slots)
+        details = _database_details(poll, among=member.slots)
         return Subject("node", facts, _shard(poll, member), member.slots, details=details)
     if not poll.is_cluster:
         if kind == "slot":
@@ -123,7 +123,7 @@ def _cluster_subject(poll: ClusterPoll) -> Subject:
     answers = "The node answers." if len(poll.members) == len(poll.live) == 1 else answers
     facts = [*_single_shard_facts(poll), *_database_facts(poll)] if poll.is_cluster else [_STANDALONE]
     notes = [str(each) for each in run_rules(poll, RESILIENCE_RULES) if each.may_be_intended]
-    details = _empty_databases(poll) if poll.is_cluster else []
+    details = _database_details(poll) if poll.is_cluster else []
     return Subject("cluster", [answers, *facts], frozenset(poll.members), ALL_SLOTS, notes, details)
 
 
@@ -131,6 +131,12 @@ def _database_facts(poll: ClusterPoll, among: int = ALL_SLOTS) -> list[str]:
     """A line for each database that may have keys, and one for the empty ones of each primary."""
     used = [_place_of(row) for row in database_rows(poll) if among >> row.slot & 1 and row.keys != 0]
     return used + _empty_databases(poll, among)
+
+
+def _database_details(poll: ClusterPoll, among: int = ALL_SLOTS) -> list[str]:
+    """The lines about databases without known keys. In an outage, they would push the remedy away."""
+    unknown = [_place_of(row) for row in database_rows(poll) if row.keys is None]
+    return unknown + _empty_databases(poll, among)
 
 
 def _empty_databases(poll: ClusterPoll, among: int = ALL_SLOTS) -> list[str]:

@@ -7,6 +7,7 @@ change, whichever tool made it and even while the cluster is stopped.
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 
@@ -17,6 +18,9 @@ from shoal.cli.local.state import CONFIG_FILE, REPLACES_FILE, LocalCluster, node
 from shoal.cli.local.storage import Storage
 from shoal.cli.network.addresses import Address
 from shoal.cli.topology.views import NodeEntry, parse_cluster_nodes
+from shoal.cluster.health.clean_stops import UNKNOWN_OFFSET
+from shoal.cluster.nodes_conf.config_checks import NodesConfError
+from shoal.cluster.nodes_conf.config_file import parse_config
 from shoal.cluster.quorum import majority
 from shoal.support.text_files import read_text
 
@@ -139,14 +143,43 @@ def claimants_of(slot: int, directory: Path, cluster: LocalCluster) -> list[int]
     return sorted(epochs, key=epochs.__getitem__, reverse=True)
 
 
+def shard_peers(port: int, directory: Path, cluster: LocalCluster) -> list[int]:
+    """The other nodes whose own files say that they are in one shard with the node on this port."""
+    peers = []
+    for other in cluster.ports:
+        view = _read_view(node_directory(directory, other), cluster.directives)
+        shards = {entry.port: entry.primary_id or entry.id for entry in view if entry.is_addressable}
+        if other != port and port in shards and shards[port] == shards.get(other):
+            peers.append(other)
+    return peers
+
+
+def offset_to_reach(replica: NodeEntry, directory: Path, cluster: LocalCluster) -> int:
+    """The greatest offset that a replica's primary is known to have had, or 0. See `clean_stops`."""
+    offsets = [0]
+    for port in cluster.ports:
+        with suppress(OSError, NodesConfError):
+            saved = parse_config(
+                _nodes_file(node_directory(directory, port), cluster.directives).read_bytes()
+            )
+            offsets.append(dict(saved.final_offsets).get(replica.primary_id or "", 0))
+            offsets.append(dict(saved.missed_offsets).get(replica.id, 0))
+    return max(offset for offset in offsets if offset != UNKNOWN_OFFSET)
+
+
+def _nodes_file(node_dir: Path, directives: Sequence[str]) -> Path:
+    values = effective_values(node_dir, directives)
+    return node_dir / values.get("dir", "") / values.get("cluster-config-file", CONFIG_FILE)
+
+
 def _read_view(node_dir: Path, directives: Sequence[str]) -> list[NodeEntry]:
     """Parse a node's nodes.conf.
 
     A missing or damaged file gives an empty list. The node is then started, and reports what is wrong.
     """
-    values = effective_values(node_dir, directives)
+    path = _nodes_file(node_dir, directives)
     try:
-        text = read_text(node_dir / values.get("dir", "") / values.get("cluster-config-file", CONFIG_FILE))
+        text = read_text(path)
         lines = [line for line in text.splitlines() if "@" in line and not line.startswith("vars ")]
         return parse_cluster_nodes("\n".join(map(_with_client_port, lines)))
     except (OSError, CliError):

@@ -37,7 +37,7 @@ async def when_ready(
     cluster: LocalCluster, members: Membership, credentials: Credentials, printer: Printer
 ) -> AsyncIterator[Links]:
     """Connect to the nodes and wait until all are ready. If slots are missing, wait until all have loaded."""
-    has_all_slots = await _check_unmanaged(members, credentials, printer)
+    has_all_slots = await _check_unmanaged(cluster, members, credentials, printer)
     async with _when_started(cluster, members, credentials, printer, must_serve=has_all_slots) as links:
         yield links
 
@@ -120,7 +120,9 @@ async def _until_stalled(
                 progress.restart_timeouts()
 
 
-async def _check_unmanaged(members: Membership, credentials: Credentials, printer: Printer) -> bool:
+async def _check_unmanaged(
+    cluster: LocalCluster, members: Membership, credentials: Credentials, printer: Printer
+) -> bool:
     """Name the absent members that this tool cannot start. Returns False if one of them owns slots."""
     has_all_slots = True
     for address, entry in members.unmanaged.items():
@@ -128,10 +130,16 @@ async def _check_unmanaged(members: Membership, credentials: Credentials, printe
             async with connected(address, credentials) as link:
                 if (await read_node(link)).id == entry.id:
                     continue
+        has_all_slots &= not entry.ranges
         absent = f"Node {address} does not answer, and shoal up did not make it"
-        if entry.ranges:
+        if address in cluster.addresses and address.port in members.ids:
+            show = printer.error if entry.ranges else printer.warning
+            show(
+                f"The folder of node {address.port} has the files of a node that was replaced. "
+                f"Move it away, and run: {cluster.ensure_command}"
+            )
+        elif entry.ranges:
             printer.error(f"{absent}. It owns slots, so the cluster is not ready until you start it.")
-            has_all_slots = False
         else:
             printer.warning(f"{absent}. Start it, or remove it with: shoal del-node {entry.id}")
     return has_all_slots

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import os
+import shlex
 import time
 from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, contextmanager, suppress
@@ -86,6 +87,11 @@ class LocalCluster:
     @property
     def alive(self) -> list[ProcessIdentity]:
         return [process for process in self.processes if process.is_alive()]
+
+    @property
+    def ensure_command(self) -> str:
+        """The command line that starts whichever nodes are down."""
+        return f"shoal up --ensure --dir {shlex.quote(self.directory)}"
 
     def process_of(self, port: int) -> ProcessIdentity:
         return dict(zip(self.ports, self.processes, strict=False)).get(port, NO_PROCESS)

@@ -81,7 +81,11 @@ def test_a_shard_without_a_copy_waits_for_its_files_or_for_consent(local, tmp_pa
     fill_and_stop(local)
     kept = folder(local, 1).rename(tmp_path / "kept")
     shutil.rmtree(folder(local, 4))
-    assert "The nodes keep running" in local.fails("up", "--detach")
+    refusal = local.run("up", "--detach")
+    assert "The nodes keep running" in refusal.err and "shoal restart" not in refusal.out + refusal.err
+    why = shoal("why", "cluster", local.address(0), "--json").document
+    assert [each["cause"] for each in why["findings"] if not each["is_symptom"]] == ["files-lost"]
+    assert why["command"].startswith("shoal up --ensure")
     assert "no running node has the keys" in local.fails("up", "--ensure")
     kept.rename(folder(local, 1))
     local.succeeds("up", "--ensure")
@@ -90,11 +94,42 @@ def test_a_shard_without_a_copy_waits_for_its_files_or_for_consent(local, tmp_pa
     local.succeeds("down")
     for index in (1, 4):
         shutil.rmtree(folder(local, index))
-    refusal = local.run("up", "--detach")
-    for line in refusal.err.splitlines():
+    accept_loss(local.run("up", "--detach"))
+    assert (roles(local), values(local)) == ("ppprrr", ("b", None, "a"))
+
+
+def accept_loss(refusal):
+    _, advice = refusal.err.split("Otherwise give up")
+    for line in advice.splitlines():
         if line.strip().startswith("shoal "):
             assert shoal(*shlex.split(line)[1:]).status == 0, line
-    assert (roles(local), values(local)) == ("ppprrr", ("b", None, "a"))
+
+
+def test_a_replica_that_lacks_writes_takes_over_only_with_consent(local, tmp_path):
+    fill_and_stop(local)
+    local.succeeds("up", "--detach")
+    assert local.on_node("stop", 4).status == 0
+    with redis.RedisCluster(HOST, local.port) as client:
+        client.set("c", "newer")
+    local.succeeds("down")
+    kept = folder(local, 1).rename(tmp_path / "kept")
+    assert "bytes of writes" in local.fails("up", "--detach")
+    shutil.copytree(kept, folder(local, 1))
+    local.succeeds("up", "--ensure")
+    assert values(local) == ("b", "newer", "a")
+
+    assert local.on_node("stop", 4).status == 0
+    with redis.RedisCluster(HOST, local.port) as client:
+        client.set("c", "newest")
+    local.succeeds("down")
+    shutil.rmtree(folder(local, 1))
+    accept_loss(local.run("up", "--detach"))
+    assert (roles(local), values(local)) == ("prprpr", ("b", "newer", "a"))
+
+    local.succeeds("down")
+    shutil.rmtree(folder(local, 1))
+    kept.rename(folder(local, 1))
+    assert "Move it away" in str(local.run("up", "--detach", "--json").document["warnings"])
 
 
 def test_restart_replaces_a_node_and_finishes_an_interrupted_replacement(local, monkeypatch):
@@ -139,6 +174,18 @@ def test_restart_keeps_the_only_copy_in_memory(local):
     local.succeeds("up", "--detach", "--primaries", 1, "--replicas", 0)
     shutil.rmtree(folder(local, 0))
     assert "shoal backup" in local.on_node("restart").err
+    assert local.ask("PING")
+
+
+def test_restart_keeps_a_node_without_a_folder_until_a_peer_can_save_its_keys(local):
+    local.succeeds("up", "--detach", *ONE_SHARD)
+    assert local.on_node("stop", 1).status == 0
+    shutil.rmtree(folder(local, 0))
+    assert "shoal up --ensure" in local.on_node("restart", 0).err
+    assert local.ask("PING")
+    assert local.on_node("restart", 1).status == 0
+    shutil.rmtree(folder(local, 1))
+    assert "shoal backup" in local.on_node("restart", 0).err
     assert local.ask("PING")
 
 
