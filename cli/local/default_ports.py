@@ -74,10 +74,8 @@ def _choose_shift(
     for shift in _SHIFTS:
         moved = [port + shift for port in ports]
         if reserved.isdisjoint(moved) and _first_taken(host, moved) is None:
-            new = f"port {moved[0]}" if cluster.standalone else f"{use} from {moved[0]}"
-            printer.warning(
-                f"Port {taken} is in use, so the new {cluster.kind} gets {new}, also in later starts."
-            )
+            new = "The port is" if cluster.standalone else f"{use.capitalize()} begin at"
+            printer.warning(f"Port {taken} is in use. {new} {moved[0]}, also in later starts.")
             return shift
     return 0
 

@@ -269,6 +269,10 @@ def _not_found(selection: Selection, directory: Path | None, port: int | None, c
         if target := target_folder():
             return CliError(f"{TARGET} names {target}, which holds no server; start one with shoal up")
     folder = directory or default_directory(port or FIRST_PORT)
+    for server in selection.inventory.servers:
+        if directory is None and server.directory == folder and port not in (None, *server.cluster.ports):
+            first = server.cluster.ports[0]
+            return CliError(f"the {server.cluster.kind} in {folder} is on port {first}; give that port")
     return selection.inventory.unreadable.get(folder) or CliError(
         f"no cluster in {folder}; start one with shoal up, or name another --dir or --port (see shoal ls)",
         _choices(selection.inventory.servers, command) if directory is None and port is None else (),

@@ -124,6 +124,8 @@ def test_a_new_server_moves_off_a_taken_default_and_is_found_there(defaults, occ
     assert shoal("call", port, "SET", "key", "kept").status == 0
     (server,) = take_inventory().servers
     first = server.cluster.ports[0]
+    if first == port:
+        assert f"is on port {first}; give" in shoal("down", defaults[moved], "--delete").err
     for again in (options, ("--port", first)):
         assert shoal("down").status == 0
         assert "is ready" in up_in_terminal(*again)
