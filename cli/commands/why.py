@@ -12,15 +12,17 @@ from shoal.cli.console.output import Json, Printer
 from shoal.cli.diagnosis.clients import MIN_ROUNDS, may_be_refusing, refused_earlier
 from shoal.cli.diagnosis.finding import Finding
 from shoal.cli.diagnosis.reachability import closed_plain_ports, restart_advice
-from shoal.cli.diagnosis.root_cause import next_action, with_lost_files
+from shoal.cli.diagnosis.root_cause import next_action, prefer_resume, with_lost_files
 from shoal.cli.diagnosis.rules import Diagnosis, with_formatted_evidence
 from shoal.cli.diagnosis.settings import examine_settings
 from shoal.cli.diagnosis.subjects import Subject, find_subject, names_unlisted_node
 from shoal.cli.errors import CliError, ConnectionLostError
 from shoal.cli.local.membership import read_membership
 from shoal.cli.local.ports import closed_ports
+from shoal.cli.local.state import LocalCluster
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Credentials
+from shoal.cli.observe.cluster_poll import ClusterPoll
 from shoal.cli.observe.databases import database_rows
 from shoal.cli.observe.observer import Observer
 from shoal.cli.observe.wording import EventRow, describe_event, is_detail
@@ -52,12 +54,7 @@ async def run_why(
     observer, findings = await _investigate(seed, credentials)
     poll = observer.poll
     if local := local_cluster(seed):
-        findings += (
-            with_formatted_evidence(each, poll)
-            for each in closed_plain_ports(poll, closed_ports(local), plain_port)
-        )
-        lost = read_membership(Path(local.directory), local).lost.values()
-        findings = with_lost_files(poll, findings, [entry.id for entry in lost], local.ensure_command)
+        findings = _with_local_causes(poll, findings, local, plain_port)
     if text is None:
         text = f"db{database}" if database and poll.topology.whole_databases else "cluster"
     elif poll.is_cluster and names_unlisted_node(poll, text, kind):
@@ -104,6 +101,19 @@ async def run_why(
         }
     )
     return 1 if problems else 0
+
+
+def _with_local_causes(
+    poll: ClusterPoll, findings: Sequence[Finding], local: LocalCluster, plain_port: int | None
+) -> list[Finding]:
+    """Add what only the folders and processes of a cluster of `shoal up` can tell."""
+    members = read_membership(Path(local.directory), local)
+    paused = {node: port for port, node in members.ids.items() if local.process_of(port).is_paused()}
+    findings = [prefer_resume(each, paused) for each in findings]
+    for each in closed_plain_ports(poll, closed_ports(local), plain_port):
+        findings.append(with_formatted_evidence(each, poll))
+    lost_ids = [entry.id for entry in members.lost.values()]
+    return with_lost_files(poll, findings, lost_ids, local.ensure_command)
 
 
 def _print_facts(subject: Subject, view: Topology, printer: Printer) -> None:

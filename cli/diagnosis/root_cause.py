@@ -6,7 +6,7 @@ each of these is right on its own, but may not work during the outage. So a symp
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
 
 from shoal.cli.diagnosis.finding import Finding
@@ -75,6 +75,14 @@ def with_lost_files(
     )
     shards = _shards(poll, root)
     return [root, *(_as_symptom(each) if _shards(poll, each) & shards else each for each in findings)]
+
+
+def prefer_resume(finding: Finding, paused: Mapping[str, int]) -> Finding:
+    """Advise `shoal resume` for the local nodes that are paused. `paused` has their ports, by ID."""
+    ports = sorted({paused[node] for node in finding.nodes if node in paused})
+    if not ports or finding.is_symptom or finding.is_warning or finding.safe_command:
+        return finding
+    return replace(finding, safe_command=" && ".join(shell_command("resume", port) for port in ports))
 
 
 def _as_symptom(finding: Finding) -> Finding:

@@ -14,7 +14,7 @@ from shoal.cli.commands import lost_folders
 from shoal.cli.errors import CliError
 from shoal.cli.local.state import require_state
 from shoal.cli.local.unsaved import is_responsive
-from tests.cli.conftest import HOST, SERVERS, ask, shoal
+from tests.cli.conftest import HOST, SERVERS, ask, eventually, shoal
 from tests.cli.local.local_clusters import Bench, files_in, read_document
 from tests.cli.local.local_clusters import local as local
 from tests.patience import DEADLINE_SECONDS
@@ -221,6 +221,19 @@ def test_in_the_foreground_it_leaves_the_lock_to_the_remedies_and_ends_with_1(lo
             process.terminate()
         assert process.wait(DEADLINE_SECONDS) == 1
     assert not require_state(local.directory).alive
+
+
+def test_why_advises_to_resume_a_paused_node(local):
+    local.succeeds("up", "--detach", *ONE_SHARD)
+    assert local.on_node("pause", 1).status == 0
+    try:
+        eventually(
+            lambda: any("fail" in each["flags"] for each in local.ask("CLUSTER NODES").values()), "it fails"
+        )
+        why = shoal("why", "cluster", local.address(0), "--json").document
+        assert (why["command"], why["loses_data"]) == (f"shoal resume {local.port + 1}", False)
+    finally:
+        local.on_node("resume", 1)
 
 
 def test_scale_names_the_way_around_a_dead_replica(local):
