@@ -76,11 +76,13 @@ class Importer:
         """Copy every key of the selection."""
         await self.select()
         self.journal.begin_run(await Lineage.read(self._source))
-        if self.journal.has_earlier_runs:
+        if self.journal.has_earlier_runs and not self._copier.replaces:
             await self._send_changes(selection, progress)
         else:
             async with scan(self._source, selection) as key_lists:
                 await run_pipeline(self._source, key_lists, self._copier, progress)
+        for entries in self.journal.batches_of_earlier_runs():  # to notice those that are gone
+            await self._copier.copy_again(selection.matching([entry.key for entry in entries]))
 
     async def _send_changes(self, selection: Selection, progress: ProgressDisplay) -> None:
         with open_change_filter() as changes:
@@ -90,8 +92,6 @@ class Importer:
             self.journal.renew_unchanged(changes, self._target.incarnations.values())
             for keys in changes.changed_keys():
                 await self._copier.copy_again(keys)
-        for entries in self.journal.batches_of_earlier_runs():  # to notice those that are gone
-            await self._copier.copy_again(selection.matching([entry.key for entry in entries]))
 
     async def confirm(self, *, with_replicas: bool) -> None:
         """Copy the keys again that a primary may have lost, because it has restarted or failed over."""

@@ -315,6 +315,8 @@ class Journal:
 
     def batches_of_earlier_runs(self) -> Iterator[list[Entry]]:
         """Like `batches`, for the entries that this run has neither renewed nor found missing."""
+        if not self.has_earlier_runs:
+            return iter(())
         return self._select("run < ? AND missed_in_run < ?", self._run, self._run)
 
     def batches_of_missing(self) -> Iterator[list[Entry]]:

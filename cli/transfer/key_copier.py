@@ -2,7 +2,8 @@
 
 For such a key, the first rule that applies decides:
 
-1. The journal says that this value has arrived, and the target still has it.
+1. The journal says that this value has arrived, and the target still has it. With `--replace`, only an
+   unfinished import counts.
 2. With `--replace`, the key is overwritten, unless it is recreated (see moved_keys.py), or a move finds that
    only the target has changed it.
 3. The values are equal.
@@ -69,7 +70,7 @@ class KeyCopier:
         self._printer = printer
         self._stager = Stager(self._source, self._target, printer.warning, import_id)
         self._unsupported = payloads.unsupported
-        self._replace = replace is not Replace.NONE
+        self.replaces = replace is not Replace.NONE
         self._spares_moved = replace is not Replace.ALL
         self._moves = moves
         self._writer = KeyWriter(payloads, journal, self._stager)
@@ -100,7 +101,7 @@ class KeyCopier:
     async def _create(self, batch: Batch) -> Batch:
         (exists,) = await self._target.call_each(batch.keys, b"EXISTS")
         others = [key for key, reply in exists.items() if reply != 0]
-        written = await self._writer.write(batch.without(others), replace=self._replace, is_created=True)
+        written = await self._writer.write(batch.without(others), replace=self.replaces, is_created=True)
         return batch.only([*others, *written.existing, *written.declined])
 
     async def _copy_batch(self, batch: Batch) -> None:
@@ -128,10 +129,10 @@ class KeyCopier:
                 doubtful.append(value)
         self._journal.put(arrived)
         # If the target refuses EXISTS, all keys seem absent.
-        replace = self._replace and moved.isdisjoint(value.key for value in absent)
+        replace = self.replaces and moved.isdisjoint(value.key for value in absent)
         created = await self._writer.write_all(Batch.of(absent), replace=replace, is_created=True)
         for value in batch.only(created.existing).values():
-            (replaced if self._replace and value.key not in moved else doubtful).append(value)
+            (replaced if self.replaces and value.key not in moved else doubtful).append(value)
         await self._writer.write_all(Batch.of(replaced), replace=True, is_created=False)
         trusted = await self._find_trusted(entries)
         await self._update(await self._adopt_equal(doubtful, trusted), trusted)
@@ -157,6 +158,7 @@ class KeyCopier:
             entry
             for value in values
             if (entry := entries.get(value.key)) and self._has_arrived(value, entry)
+            if not self._starts_over(entry)
             if not (entry.is_adopted and entry.source.expiry_ms)  # it may have kept its own expiry
         ]
         return set(await find_copies(self._target, arrived))
@@ -181,16 +183,20 @@ class KeyCopier:
         is_confirmed = entry.incarnation in self._target.incarnations.values()
         return is_confirmed and self._source.is_same(entry.source, value.fingerprint)
 
-    def _may_replace(self, value: Value, entry: Entry | None) -> bool:
-        """Whether `--replace` applies. A move spares a value that a client has written since we sent ours.
+    def _starts_over(self, entry: Entry) -> bool:
+        """Whether `--replace` follows a finished copy, and so writes the key again in any case.
 
-        After a finished copy, such values are rather those of a trial run on the target.
+        That discards the writes of a trial run, and fills a new search index that sees only later writes.
         """
-        if self._replace and entry and self._moves and not self._journal.is_finished_copy(entry.run):
+        return self.replaces and self._journal.is_finished_copy(entry.run)
+
+    def _may_replace(self, value: Value, entry: Entry | None) -> bool:
+        """Whether `--replace` applies. A move spares a value that a client has written since we sent ours."""
+        if entry and self._moves and not self._starts_over(entry):
             was_created = entry.is_created and self._source.is_same(entry.source, value.fingerprint)
             if was_created or self._has_arrived(value, entry):
                 return False
-        return self._replace
+        return self.replaces
 
     async def _adopt_equal(self, values: Sequence[Value], entries: Mapping[bytes, Entry]) -> list[Value]:
         """Record the keys that are equal on both sides, and return those that differ."""
@@ -286,7 +292,7 @@ class KeyCopier:
         stage_value = partial(self._stager.stage, key)
         is_moved = bool(self._find_moved([key]))
         if not await self._find_present([key]):
-            replace = self._replace and not is_moved
+            replace = self.replaces and not is_moved
             await self._writer.write_staged(await stage_value(), replace=replace, is_created=True)
             return
         value = Value(key, await self._source.read_in_chunks(key))
