@@ -23,6 +23,7 @@ from shoal.cli.network.client import Client, Credentials, connected
 from shoal.cli.tasks import for_each
 from shoal.cli.topology import planned
 from shoal.cli.topology.conditions import possible_winners, reported_conditions
+from shoal.cli.topology.databases import PLAIN_PORT, PLAIN_TLS_PORT
 from shoal.cli.topology.discovery import Cluster, expect_ok, open_cluster, read_node
 from shoal.cli.topology.former_members import AlreadyReset, find_former_member
 from shoal.cli.topology.info import read_info
@@ -39,6 +40,7 @@ from shoal.support.error_texts import KnownError
 
 _FORCE_ADVICE = "To remove it and give up that data, add --force."
 _UNKNOWN_OPTION = (KnownError.SYNTAX, KnownError.UNKNOWN_SUBCOMMAND)
+_KEEPS_PLAIN_PORT = tuple(f"0.{minor}." for minor in range(7))
 _RECOVERING = frozenset({"loading", "empty-primary", "loading-replica", "no-term"})
 """The conditions of a primary that may be waiting for a replica's data."""
 
@@ -160,6 +162,7 @@ async def _read_drained(link: Client, node_id: str) -> LiveNode:
 
 async def _reset(link: Client, printer: Printer) -> None:
     """Reset the node so that it redirects its clients. Other servers and Shoal before 0.6 cannot do that."""
+    closes_plain_port = await _closes_plain_port(link)
     (reply,) = await link.call_many([("CLUSTER", "RESET", "HARD", "REDIRECT")])
     if isinstance(reply, ReplyError) and any(error.matches(reply) for error in _UNKNOWN_OPTION):
         printer.trace("Sending CLUSTER RESET SOFT to the deleted node.")
@@ -168,6 +171,17 @@ async def _reset(link: Client, printer: Printer) -> None:
     else:
         expect_ok(reply, "resetting it")
         printer.line("The node is reset, and redirects its clients until you stop it.")
+    if closes_plain_port:
+        printer.line("Its plain port is closed, so those clients must use another node.")
+
+
+async def _closes_plain_port(link: Client) -> bool:
+    """Whether a node has a plain port that a reset closes. Shoal before 0.7 keeps it open."""
+    version = (await read_info(link, "server")).get("shoal_version", "")
+    if not version or version.startswith(_KEEPS_PLAIN_PORT):
+        return False
+    replies = await link.call_many([("CONFIG", "GET", name) for name in (PLAIN_PORT, PLAIN_TLS_PORT)])
+    return any(isinstance(reply, list) and reply[1:] not in ([], [b"0"]) for reply in replies)
 
 
 def _warn_of_lost_writes(

@@ -6,6 +6,7 @@ import pytest
 
 from tests.ports import free_port
 from tests.processes.fleet import has_layout, owner_of, running_fleet
+from tests.processes.local_cluster import shoal
 from tests.processes.nodes import ask, connect, running_node, wait_until
 
 pytestmark = pytest.mark.processes
@@ -40,3 +41,18 @@ def test_a_reset_closes_the_plain_port_of_a_node_without_seeds_until_it_has_slot
 
         node.ask("CLUSTER", "ADDSLOTSRANGE", 0, 16383)
         assert ask(port, "PING") == "PONG"
+
+
+def test_del_node_says_that_a_plain_port_is_closed(tmp_path):
+    port = free_port()
+    with running_fleet(tmp_path, 1, 0, spares=2) as nodes:
+        wait_until(lambda: has_layout(nodes, 1), "the nodes form a cluster")
+        owner = owner_of(0, nodes, nodes[0])
+        proxy, other = [node for node in nodes if node is not owner]
+        proxy.ask("CONFIG", "SET", "cluster-plain-port", port)
+        for node in (proxy, other):
+            result = shoal("del-node", owner.address, node.ask("CLUSTER", "MYID"))
+            assert result.returncode == 0, result.stderr
+            assert ("plain port is closed" in result.stdout) == (node is proxy)
+        with pytest.raises(ConnectionRefusedError):
+            connect(port)
