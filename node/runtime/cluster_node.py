@@ -35,6 +35,7 @@ from shoal.node.server.cluster.settings import apply_config
 from shoal.node.server.cluster_wiring import join_cluster, recall_cluster
 from shoal.node.server.config.directive_types import DirectiveError
 from shoal.node.server.server import Server
+from shoal.node.server.state.session import Session
 
 
 class ClusterNodeRuntime(NodeRuntime):
@@ -53,6 +54,7 @@ class ClusterNodeRuntime(NodeRuntime):
         self.cluster_driver = ClusterDriver(server, self.finish_turn, system)
         self.cluster_driver.on_tick = self._share_tick
         self._hostname_lookups: HostnameLookups | None = None
+        server.context.has_output_in_flight = self._has_output_in_flight
 
     def _before_loading(self, certificates: Certificates, saved: SavedConfig | None) -> None:
         """Create the bus, which does not listen yet, and the upstream connector. Apply the shared state."""
@@ -116,6 +118,12 @@ class ClusterNodeRuntime(NodeRuntime):
             self.listeners.rebind()
         except ListeningFailed as error:
             self.log.warning(str(error))
+
+    def _has_output_in_flight(self, session: Session) -> bool:
+        connection = self.reactor.by_session.get(session.id)
+        if connection is None:
+            return False
+        return bool(session.out_bytes) or self.system.has_unacknowledged_output(connection.socket)
 
     def _join_cluster(self, saved: SavedConfig | None, listening: list[socket.socket]) -> ClusterMachine:
         """Start cluster mode. Other nodes rely on this one from here on, so the dataset must be loaded."""

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 import trio
 
-from shoal.node.runtime.network.delivery import has_hung_up, has_undelivered_output
+from shoal.node.runtime.network.delivery import has_hung_up, has_unacknowledged_output, has_undelivered_output
 from shoal.node.runtime.network.dial import dial
 from shoal.node.runtime.process import clock, garbage_collector
 from shoal.node.runtime.process.blocking_io import BLOCKING_IO
@@ -79,6 +79,7 @@ class System:
 
     dial = staticmethod(dial)
     has_hung_up = staticmethod(has_hung_up)
+    has_unacknowledged_output = staticmethod(has_unacknowledged_output)
     has_undelivered_output = staticmethod(has_undelivered_output)
     is_kept_for_files = staticmethod(is_kept_for_files)
     wait_readable = staticmethod(trio.lowlevel.wait_readable)

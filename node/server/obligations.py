@@ -31,8 +31,10 @@ from collections.abc import Sized
 
 from shoal.node.server.persistence.aof_state import AofMode, AofState
 from shoal.node.server.replication.replication import Replication
+from shoal.node.server.state.client_state import BlockReason
 from shoal.node.server.state.context import ServerContext
 from shoal.node.server.state.disk_watch import NO_RESPONSE
+from shoal.node.server.state.session import Session
 from shoal.node.server.writes.replica import Replica
 
 PROXY_WAIT_MS = 3000
@@ -56,8 +58,22 @@ class Obligations:
     @property
     def owes_proxy_replies(self) -> bool:
         """Whether a forwarded write is unanswered. If it is a pop, only its reply has the element."""
-        clients = (session.forwarding for session in self._context.sessions.values())
-        return any(client is not None and client.is_owed_write_reply for client in clients)
+        return any(map(self._is_owed_write_reply, self._context.sessions.values()))
+
+    def _is_owed_write_reply(self, session: Session) -> bool:
+        """Whether the proxy has such a reply to pass on, or it may not have reached the client's host yet.
+
+        The exit would discard it. Output counts only if the client's latest command is a write, because reads
+        go on during the wait.
+        """
+        if session.forwarding is None:
+            return False
+        if session.forwarding.is_owed_write_reply:
+            return True
+        entry = session.last_entry
+        has_written = entry is not None and (entry.is_write or entry.spec.name == "EXEC")
+        is_held = session.blocked is not None and session.blocked.reason is BlockReason.PAUSE
+        return (has_written or is_held) and self._context.has_output_in_flight(session)
 
     # --- to the other side of a migration ----------------------------------------------------------
 

@@ -28,6 +28,14 @@ def has_undelivered_output(sock: socket.socket) -> bool:
     try:
         if sock.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR):
             return True
+    except OSError:
+        return False
+    return has_unacknowledged_output(sock)
+
+
+def has_unacknowledged_output(sock: socket.socket) -> bool:
+    """Whether the send buffer has bytes that the client's host lacks. False if the system cannot tell."""
+    try:
         if sys.platform == "darwin":
             return sock.getsockopt(socket.SOL_SOCKET, _SO_NWRITE) > 0
         # TIOCOUTQ yields the number of unacknowledged bytes, as a C int.

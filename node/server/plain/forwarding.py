@@ -10,6 +10,7 @@ from collections.abc import Callable
 from typing import cast
 
 from shoal.cluster.state.node import Node
+from shoal.node.resp.parser import Arguments
 from shoal.node.server.acl.users import User
 from shoal.node.server.clients.blocked_clients import BlockedClients
 from shoal.node.server.jobs.schedule import NEVER, NOW
@@ -17,11 +18,12 @@ from shoal.node.server.obligations import PROXY_WAIT_MS
 from shoal.node.server.plain.routes import Routes
 from shoal.node.server.plain.script_registry import ScriptRegistry
 from shoal.node.server.plain.upstream_pool import UpstreamPool
-from shoal.node.server.state.client_state import Forwarded
+from shoal.node.server.state.client_state import Blocked, BlockReason, Forwarded
 from shoal.node.server.state.command_table import CommandTable
 from shoal.node.server.state.context import ServerContext
+from shoal.node.server.state.session import Session
 
-REMOVED = "this node is in no cluster"
+_REMOVED = "this node is in no cluster"
 _CLOSE_EVERY_MS = 50
 _MIN_HANG_MS = 2000
 """A node at rest ticks only once a second."""
@@ -91,10 +93,20 @@ class Forwarding:
         else:
             self._closing_rounds = 0
             self.cancel(self._close_clients)
+            self.call_at(NOW, self.blocked.resume_paused)
+
+    def turn_away(self, client: Forwarded, session: Session, argv: Arguments) -> None:
+        """On a removed node, close a client in place of its next command, once it has its earlier replies."""
+        if self._closing_rounds:
+            self.blocked.block(session, Blocked(BlockReason.PAUSE, retry=argv))
+        else:
+            client.disconnect(_REMOVED)
 
     def _close_clients(self) -> None:
         """Close each client that is owed no reply, and in the last round all others.
 
+        A reply must have reached the client's host: input after the close resets the connection, which
+        discards the send buffer.
         Rounds are counted, and not time, because a reset can stall this process while it deletes its data.
         """
         self._closing_rounds -= 1
@@ -102,10 +114,11 @@ class Forwarding:
         for session in self.context.sessions.values():
             if (client := session.forwarding) is None or session.closing:
                 continue
-            if self._closing_rounds and client.is_owed_reply:
+            is_owed_reply = client.is_owed_reply or self.context.has_output_in_flight(session)
+            if self._closing_rounds and is_owed_reply:
                 is_any_left = True
             else:
-                client.disconnect(REMOVED)
+                client.disconnect(_REMOVED)
         if is_any_left:
             self.call_at(self.context.keyspace.steady_ms + _CLOSE_EVERY_MS, self._close_clients)
         else:

@@ -32,7 +32,7 @@ from shoal.node.server.plain.all_slots import operation_for_all_slots
 from shoal.node.server.plain.chosen_pipelines import Request
 from shoal.node.server.plain.client import PlainClient
 from shoal.node.server.plain.declared_merges import merge_of
-from shoal.node.server.plain.forwarding import REMOVED, Forwarding
+from shoal.node.server.plain.forwarding import Forwarding
 from shoal.node.server.plain.info import ClusterInfo
 from shoal.node.server.plain.merges import Merge
 from shoal.node.server.plain.monitor import Monitor
@@ -111,7 +111,7 @@ class PlainPort:
             client.pause(argv)
             return
         if self.forwarding.is_removed:
-            client.disconnect(REMOVED)
+            self.forwarding.turn_away(client, session, argv)
             return
         if session_state is not None:
             client.switch_upstreams(session_state)

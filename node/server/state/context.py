@@ -69,6 +69,8 @@ class ServerContext:
         """Ends the node at once, given where an error arose. See `failed_writes.py`."""
         self.has_hung_up: Callable[[Session], bool] = lambda session: False
         """Whether a client's EOF has arrived, even if it has not been read. The runtime sets it."""
+        self.has_output_in_flight: Callable[[Session], bool] = lambda session: False
+        """Whether some output has yet to reach a client's host. A cluster node's runtime sets it."""
         databases = config.cluster_databases if config.cluster_enabled else config.databases
         self.keyspace = Keyspace(databases, are_whole=config.cluster_whole_databases)
         self.keyspace.now_ms = self.keyspace.steady_ms = now_ms

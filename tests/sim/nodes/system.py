@@ -29,7 +29,7 @@ class SimulatedSystem(System):
     fail_after = staticmethod(tasks.fail_after)
     sleep = staticmethod(tasks.sleep)
     has_hung_up = staticmethod(Stream.has_hung_up)
-    has_undelivered_output = staticmethod(Stream.has_undelivered_output)
+    has_undelivered_output = has_unacknowledged_output = staticmethod(Stream.has_undelivered_output)
     wait_readable = staticmethod(Stream.wait_readable)
     wait_writable = staticmethod(Stream.wait_writable)
     needs_heartbeat = False

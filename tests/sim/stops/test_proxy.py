@@ -160,6 +160,56 @@ def test_a_subscriber_of_a_removed_proxy_gets_its_pop():
     assert worker.replies[-1] == [A, "job"]
 
 
+def pop_over_a_slow_link(cluster, begin_drain):
+    """Return a worker that sends a second pop before the first job has reached it, and the delay."""
+    cluster.ask(cluster.owner(A), "RPUSH", A, "first", "second")
+    worker = cluster.connect(cluster.entry, PLAIN_PORT)
+    cluster.run(10)
+    delay = cluster.network.cut([cluster.entry.host], [worker.socket.host], PLAIN_PORT, one_way=True)
+    worker.send(("LPOP", A))
+    cluster.run(100)
+    begin_drain()
+    cluster.run(200)
+    worker.send(("LPOP", A))
+    cluster.run(500)
+    assert not worker.replies
+    return worker, delay
+
+
+def count_plain_clients(node):
+    return sum(session.is_on_plain_port for session in node.server.sessions.values())
+
+
+def test_a_removed_proxy_keeps_a_client_until_its_job_has_arrived():
+    """Input after the close would reset the connection, and so discard the send buffer."""
+    cluster = PlainCluster()
+    worker, delay = pop_over_a_slow_link(cluster, lambda: cluster.ask(cluster.entry, "CLUSTER", "RESET"))
+    assert count_plain_clients(cluster.entry) == 1
+    cluster.network.heal(delay)
+    cluster.run_until(lambda: not worker.socket.is_open, "it is disconnected", patience_ms=2000)
+    assert worker.replies == ["first"]
+    assert cluster.ask(cluster.owner(A), "LRANGE", A, 0, -1) == ["second"]
+
+
+def test_a_proxy_that_rejoins_during_its_drain_runs_the_held_commands():
+    cluster = PlainCluster()
+    worker, delay = pop_over_a_slow_link(cluster, lambda: cluster.ask(cluster.entry, "CLUSTER", "RESET"))
+    cluster.ask(cluster.entry, "CLUSTER", "MEET", *cluster.owner(A).address)
+    cluster.run_until(lambda: not cluster.entry.view.has_left_cluster, "it has joined")
+    cluster.network.heal(delay)
+    cluster.run_until(lambda: len(worker.replies) == 2, "both pops are answered")
+    assert worker.replies == ["first", "second"]
+
+
+def test_a_stopping_proxy_waits_until_the_job_of_a_pipelining_worker_has_arrived():
+    cluster = PlainCluster()
+    worker, delay = pop_over_a_slow_link(cluster, cluster.entry.terminate)
+    assert cluster.entry.is_alive
+    cluster.network.heal(delay)
+    cluster.run_until(lambda: not cluster.entry.is_alive, "it exits", patience_ms=2000)
+    assert worker.replies == ["first"]
+
+
 def test_a_pop_at_a_primary_that_the_proxy_forgets_is_answered():
     cluster = PlainCluster()
     proxy, owner = cluster.entry, cluster.owner(A)
