@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from itertools import filterfalse
 from math import inf
-from typing import NamedTuple
+from typing import NamedTuple, cast
 
 from shoal.cli.console.output import text_of
 from shoal.cli.errors import CliError, ReplyError
@@ -158,6 +158,8 @@ class Dataset(Router):
             return CommandTable(len(some), (b"MEMORY", b"USAGE", some, b"SAMPLES", b"%d" % MEASURED_ELEMENTS))
 
         (sizes,) = await self.call_columns(keys, build)
+        if set(map(type, sizes.values())) == {int}:
+            return cast("dict[bytes, int]", sizes)
         if not isinstance(sizes[keys[0]], ReplyError):
             return {key: size if isinstance(size, int) else 0 for key, size in sizes.items()}
         (types,) = await self.call_each(keys, b"TYPE")
@@ -216,12 +218,11 @@ class Dataset(Router):
         before, payloads, after = await self.call_each(
             keys, read_expiry, b"DUMP", read_expiry, max_bytes=max_bytes
         )
-        if None in payloads.values():
-            for key, payload in payloads.items():
-                if payload is None and _NO_KEY not in (before[key], after[key]):
-                    payloads[key] = ReplyError("DUMP returns nothing for it")
-        if refused := [key for key, payload in payloads.items() if type(payload) is ReplyError]:
-            built = await read_as_payloads(self, refused, max_bytes)
+        if set(map(type, payloads.values())) != {bytes} and (
+            refused := _find_refused(before, payloads, after)
+        ):
+            payloads |= refused
+            built = await read_as_payloads(self, list(refused), max_bytes)
             self.has_dump &= not built
             payloads |= built
             after |= (await self.call_each(refused, read_expiry))[0]
@@ -291,6 +292,17 @@ async def _count_keys(node: Client) -> dict[int, int]:
 async def _count_selected(node: Client) -> int:
     (size,) = await node.call_many([("DBSIZE",)])
     return size if isinstance(size, int) else sum([len(keys) async for keys in NodeScan(node)])
+
+
+def _find_refused(before: Column, payloads: Column, after: Column) -> Column:
+    """Return an error for each key whose DUMP has failed, or has returned nothing although it exists."""
+    refused: Column = {}
+    for key, payload in payloads.items():
+        if type(payload) is ReplyError:
+            refused[key] = payload
+        elif payload is None and _NO_KEY not in (before[key], after[key]):
+            refused[key] = ReplyError("DUMP returns nothing for it")
+    return refused
 
 
 def _guess_size(type_name: Reply, length: Reply) -> int:

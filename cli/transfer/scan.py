@@ -15,6 +15,7 @@ from collections.abc import AsyncGenerator, Callable, Iterable, Mapping, Sequenc
 from contextlib import aclosing
 from dataclasses import dataclass
 from itertools import count
+from typing import cast
 
 from shoal.cli.errors import CliError, ConnectionLostError, ReplyError, UnavailableError
 from shoal.cli.network.client import Client, Command
@@ -57,7 +58,9 @@ class NodeScan:
         match await self._step(("SCAN", self._cursor or b"0", *options)):
             case [bytes() as cursor, list() as keys]:
                 self._cursor = cursor
-                return self._selection.narrow(list({key: None for key in keys if isinstance(key, bytes)}))
+                if set(map(type, keys)) != {bytes}:
+                    keys = [key for key in keys if isinstance(key, bytes)]
+                return self._selection.narrow(list(dict.fromkeys(cast("list[bytes]", keys))))
             case ReplyError() as error:
                 raise ReplyError(f"{error} (scanning {self.link.address})")
             case reply:
