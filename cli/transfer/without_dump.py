@@ -10,7 +10,7 @@ from shoal.cli.network.asking import KeyClient
 from shoal.cli.network.client import Command
 from shoal.cli.network.replies import Reply, SkippedReply
 from shoal.cli.transfer.router import Column, Router
-from shoal.cli.values.chunks import CHUNKED_TYPES
+from shoal.cli.values.chunks import CHUNKED_TYPES, has_expiring_member, member_expiries_command
 from shoal.cli.values.whole_values import reader_for
 from shoal.support.error_texts import KnownError
 
@@ -18,7 +18,7 @@ from shoal.support.error_texts import KnownError
 async def read_as_payloads(side: Router, keys: Sequence[bytes], max_bytes: float) -> Column:
     """Return what DUMP would, for the strings and the collections among some keys.
 
-    A key is left out unless one reply has all of its value. So a hash is if any of its fields expires.
+    A key is left out unless one reply has all of its value. So a hash or a set is if a part of it expires.
     """
     from shoal.cli.transfer.conversion import payload_of  # it loads slowly
 
@@ -38,6 +38,12 @@ async def read_as_payloads(side: Router, keys: Sequence[bytes], max_bytes: float
     }
     for key, (expiries,) in (await side.call(hashes)).items():
         if not _has_no_expiry(expiries):
+            del words[key]
+    sets = {
+        key: [member_expiries_command(key, found)] for key, found in words.items() if types[key] == b"set"
+    }
+    for key, (expiries,) in (await side.call(sets)).items():
+        if has_expiring_member(expiries):
             del words[key]
     for key, found in words.items():
         with suppress(ValueError):

@@ -8,6 +8,7 @@ from typing import NamedTuple
 
 from shoal.cli.errors import CliError, ReplyError
 from shoal.cli.network.asking import KeyClient
+from shoal.cli.network.client import Command
 from shoal.cli.network.replies import Reply
 from shoal.cli.topology.discovery import expect_integer, expect_list
 from shoal.cli.values.fingerprints import ChunkDigest
@@ -56,6 +57,7 @@ class ChunkReader:
         """Whether a small value has come in one reply, so that no write can have torn it."""
         self.lacks_field_expiries = False
         """Whether the server has no command that tells when a hash's fields expire."""
+        self._asks_member_expiries = True
         self._is_done = False
 
     def __aiter__(self) -> ChunkReader:
@@ -80,7 +82,15 @@ class ChunkReader:
                 return await self._read_hash()
             case b"zset":
                 return await self._read_sorted_set()
+        return await self._read_set()
+
+    async def _read_set(self) -> Chunk:
         members = await self._scan()
+        if members and self._asks_member_expiries:
+            (reply,) = await self._link.call_many([member_expiries_command(self._key, members)])
+            self._asks_member_expiries = isinstance(reply, list)
+            if has_expiring_member(reply):
+                raise ReplyError("it is a set whose members expire")
         self.digest.add(zip(members))
         return Chunk(members)
 
@@ -149,6 +159,16 @@ class ChunkReader:
     def _unexpected(self, reply: Reply) -> CliError:
         command = CHUNKED_TYPES[self.type_name].read
         return CliError(f"{self._link.address} answers {command} with something else: {reply!r:.100}")
+
+
+def member_expiries_command(key: bytes, members: Sequence[bytes]) -> Command:
+    """Build the command that tells when members of a set expire. Only Redis 8.12 and later have it."""
+    return ("SPEXPIRETIME", key, "MEMBERS", len(members), *members)
+
+
+def has_expiring_member(reply: Reply) -> bool:
+    """Whether a reply to that command names an expiry, which a copy with SADD would drop."""
+    return isinstance(reply, list) and any(isinstance(expiry, int) and expiry >= 0 for expiry in reply)
 
 
 def next_count(count: int, size: int) -> int:

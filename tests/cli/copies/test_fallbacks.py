@@ -178,6 +178,17 @@ def test_a_payload_that_may_hold_more_than_commands_read_is_not_passed_over(serv
     assert target.ask("DBSIZE") == copies
 
 
+@pytest.mark.parametrize(("expiry", "copies"), [(FAR_MS, 0), (-1, 1)])
+def test_a_set_is_not_copied_without_the_expiries_of_its_members(servers, expiry, copies):
+    source, target = servers
+    write(source, {"set": "SADD @ a"})
+    rules = lacks("DUMP", "MIGRATE"), answers("SPEXPIRETIME", b"*1\r\n:%d\r\n" % expiry)
+    with stand_in(source, *rules) as origin:
+        result = shoal("import", target.address, "--from", origin)
+    assert ("members expire" in result.out) == (not copies)
+    assert (target.ask("DBSIZE"), source.ask("DBSIZE")) == (copies, 1 - copies)
+
+
 def test_a_stream_is_staged_again_if_a_reply_is_lost(servers):
     source, target = servers
     write(source, {"stream": STREAM})
