@@ -3,10 +3,6 @@
 Each node has a peer address, which the other nodes use. It may also announce a client address. As in Valkey,
 all clients then get that one. A node with `cluster-external-port` serves two networks instead: clients of
 that port get client addresses, and all others get peer addresses.
-
-A wildcard address such as 0.0.0.0 names no host, so no client gets one. A client that supports an unknown
-endpoint gets that, and reuses the host that it has connected to. The others would find no node at all. They
-get the loopback address, to which the wildcard would have led them, and so work on the nodes' own machine.
 """
 
 from __future__ import annotations
@@ -37,7 +33,6 @@ class Addressing(NamedTuple):
     tls: bool = False
     ipv6: bool = False
     network: Network = Network.PEER
-    supports_unknown_endpoint: bool = False
 
     def address(self, node: Node) -> str:
         """Return `endpoint:port`, as in a redirect."""
@@ -45,25 +40,18 @@ class Addressing(NamedTuple):
 
     def endpoint(self, node: Node) -> str:
         """Return the host to connect to. `?` is an unset hostname; empty means this connection's host."""
-        if self.is_endpoint_unknown(node):
+        if self.endpoint_type == "unknown-endpoint":
             return ""
-        if self._uses_hostname(node):
+        if self.endpoint_type == "hostname" and not self._has_external_ip(node):
             return node.hostname or "?"
         return self.ip(node)
-
-    def is_endpoint_unknown(self, node: Node) -> bool:
-        """Whether the client is to reuse the host that it has connected to."""
-        if self.endpoint_type == "unknown-endpoint":
-            return True
-        has_wildcard = is_wildcard(self._client_ip(node) or node.ip) and not self._uses_hostname(node)
-        return has_wildcard and self.supports_unknown_endpoint
 
     def hostname(self, node: Node) -> str:
         """Return the announced hostname, unless it is internal. Some clients prefer it to the endpoint."""
         return "" if self._has_external_ip(node) else node.hostname
 
     def ip(self, node: Node) -> str:
-        return without_wildcard(self._client_ip(node) or node.ip)
+        return self._client_ip(node) or node.ip
 
     def port(self, node: Node) -> int:
         """Return the port for this kind of connection, TLS or not, or else the other one."""
@@ -88,23 +76,8 @@ class Addressing(NamedTuple):
             return ip or announced.ipv4 or announced.ipv6
         return ip
 
-    def _uses_hostname(self, node: Node) -> bool:
-        return self.endpoint_type == "hostname" and not self._has_external_ip(node)
-
     def _has_external_ip(self, node: Node) -> bool:
         return self.network is Network.EXTERNAL and bool(self._client_ip(node))
 
 
 PEER_ADDRESSING = Addressing()
-
-
-def is_wildcard(ip: str) -> bool:
-    """Whether this is 0.0.0.0 or ::, in any spelling."""
-    return bool(ip) and not ip.strip("0.:")
-
-
-def without_wildcard(ip: str) -> str:
-    """Replace a wildcard address with the loopback address of its IP version."""
-    if not is_wildcard(ip):
-        return ip
-    return "::1" if ":" in ip else "127.0.0.1"

@@ -126,13 +126,13 @@ def _has_data(replica: Node) -> bool:
 def _slots_entry(node: Node, addressing: Addressing) -> list[Value]:
     """Endpoint (None for an unknown one), port, id, and then any other addresses and the zone."""
     others: dict[bytes, Value] = {}
-    unknown = addressing.is_endpoint_unknown(node)
-    if unknown or addressing.endpoint_type != "ip":
+    if addressing.endpoint_type != "ip":
         others[b"ip"] = addressing.ip(node).encode("ascii")
     if addressing.endpoint_type != "hostname" and (hostname := addressing.hostname(node)):
         others[b"hostname"] = hostname.encode("ascii")
     if node.zone:
         others[b"availability-zone"] = node.zone.encode("ascii")
+    unknown = addressing.endpoint_type == "unknown-endpoint"
     endpoint = None if unknown else addressing.endpoint(node).encode("ascii")
     return [endpoint, addressing.port(node), node.id.encode("ascii"), others]
 

@@ -8,7 +8,7 @@
 #
 #     SHOAL_PASSWORD=a-long-secret
 #     SHOAL_PORT_PREFIX=710         publishes ports 7100 to 7105
-#     SHOAL_HOST=192.0.2.7          publishes them on this address, or with 0.0.0.0 on all
+#     SHOAL_HOST=192.0.2.7          publishes them on this address of the machine (not 0.0.0.0)
 #     COMPOSE_PROFILES=extra        starts two empty nodes, for a fourth shard
 #     COMPOSE_PROFILES=dashboard    serves the dashboard on 127.0.0.1:8379
 #     COMPOSE_PROJECT_NAME=other    makes a separate cluster, with its own volumes

@@ -17,6 +17,7 @@ from shoal.cli.diagnosis.service import (
     lost_redundancy,
     wait_for_service,
 )
+from shoal.cli.diagnosis.settings import wildcard_addresses
 from shoal.cli.errors import ReplyError
 from shoal.cli.migration.hidden_keys import count_hidden_keys
 from shoal.cli.network.addresses import Address
@@ -79,6 +80,7 @@ async def run_check(
     durable = _print_durable_findings(findings, printer)
     warnings = list(briefs.availability_lines(poll, findings))
     warnings += (briefs.condition_line(poll, each) for each in lost_redundancy(poll))
+    warnings += map(str, wildcard_addresses(facts.settings.nodes, facts.settings.settings))
     for text in warnings:
         printer.warning(text)
     fix = f"shoal fix {seed}"

@@ -14,8 +14,8 @@ from shoal.cli.commands.restore_shard import fair_share, restore_shard
 from shoal.cli.console.output import Printer, confirm
 from shoal.cli.console.wording import count
 from shoal.cli.diagnosis.plans import warn_of_new_cluster
-from shoal.cli.diagnosis.reachability import wildcard_addresses
 from shoal.cli.diagnosis.resilience import too_few_voters
+from shoal.cli.diagnosis.settings import wildcard_addresses
 from shoal.cli.errors import CliError
 from shoal.cli.local.client_settings import print_settings, sentinel_settings
 from shoal.cli.migration.key_mover import MigrateOptions
@@ -28,6 +28,7 @@ from shoal.cli.repair.lost_shards import Shape, missing_shards, nodes_without_sh
 from shoal.cli.repair.rejoin import make_idle_primaries_replicas, wait_for_nodes
 from shoal.cli.repair.reset_seed import refuse_if_still_member
 from shoal.cli.repair.successors import parse_shards
+from shoal.cli.settings.reading import read_all
 from shoal.cli.tasks import for_each
 from shoal.cli.topology.creation import form_cluster, not_empty_error, read_candidate, require_empty
 from shoal.cli.topology.discovery import Cluster, open_cluster, read_node
@@ -104,7 +105,7 @@ async def run_create(
         print_check(cluster.view, health, printer)
         if printer.is_brief and health.sound and is_ready:
             printer.ok(f"The cluster serves, with {count(len(cluster.view.nodes), 'node')}.")
-        _warn_of_risks(cluster.view, printer, has_lost_nodes=bool(existing and existing.replacements))
+        await _warn_of_risks(cluster, printer, has_lost_nodes=bool(existing and existing.replacements))
         if primary := cluster.view.single_shard:
             printer.line(f"Every node answers as a Sentinel for the name {primary.sentinel_name}:")
             secured = credentials.password is not None
@@ -118,11 +119,12 @@ async def run_create(
         return 0 if is_accepted or (health.sound and is_ready) else 1
 
 
-def _warn_of_risks(view: Topology, printer: Printer, *, has_lost_nodes: bool) -> None:
-    poll = poll_from_view(view, {})
-    findings = list(wildcard_addresses(poll))
+async def _warn_of_risks(cluster: Cluster, printer: Printer, *, has_lost_nodes: bool) -> None:
+    nodes = cluster.view.nodes
+    settings = await read_all({node.id: cluster.connection(node.id) for node in nodes})
+    findings = list(wildcard_addresses(nodes, settings))
     if has_lost_nodes:  # a whole shard may have been given up
-        findings += too_few_voters(poll)
+        findings += too_few_voters(poll_from_view(cluster.view, {}))
     for finding in findings:
         printer.warning(str(finding))
 

@@ -15,9 +15,8 @@ from shoal.cli.errors import CliError
 from shoal.cli.live.key_lookup import KeyRow, look_up_key
 from shoal.cli.live.monitor import Monitor
 from shoal.cli.live.web import build_http_server
-from shoal.cli.network.addresses import Address
+from shoal.cli.network.addresses import Address, is_wildcard
 from shoal.cli.network.client import Credentials
-from shoal.cluster.addressing import without_wildcard
 
 
 async def run_dashboard(
@@ -52,7 +51,7 @@ async def run_dashboard(
                     "figures. With the token in the URL, it also shows hot keys, slow commands, "
                     "and the type, size and TTL of any key."
                 )
-            url = f"http://{Address(without_wildcard(listen.host or ip), port)}/{token}/"
+            url = f"http://{Address(_without_wildcard(listen.host or ip), port)}/{token}/"
             printer.line(f"The dashboard is at {url} (Ctrl-C stops it)")
             printer.document({"url": url})
             while True:
@@ -66,3 +65,10 @@ def _listen(address: Address) -> socket.socket:
     except (OSError, TypeError) as problem:  # TypeError: a name that cannot be encoded
         reason = str(problem.args[-1]).partition(" (")[0]
         raise CliError(f"cannot listen on {address}: {reason}; choose another --host or --port") from problem
+
+
+def _without_wildcard(host: str) -> str:
+    """Replace a wildcard address, which a browser cannot open, with the loopback address."""
+    if not is_wildcard(host):
+        return host
+    return "::1" if ":" in host else "127.0.0.1"

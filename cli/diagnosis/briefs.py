@@ -83,7 +83,7 @@ def availability_lines(poll: ClusterPoll, findings: Sequence[Finding]) -> Iterat
         if finding.cause == "node-down" and finding.nodes[0] in displaced:
             advice = _displaced_advice(poll, findings, finding)
             yield f"Node {finding.nodes[0]} is lost: another node has taken its address. {advice}"
-        elif finding.cause in ("too-few-voters", "single-shard", "wildcard-address"):
+        elif finding.cause in ("too-few-voters", "single-shard"):
             yield str(finding)
         elif finding.cause == "zone":
             yield from finding.evidence

@@ -19,7 +19,6 @@ from shoal.cli.topology.remedies import (
     shell_command,
 )
 from shoal.cli.topology.replicas import newest_first
-from shoal.cluster.addressing import is_wildcard
 from shoal.cluster.quorum import majority
 from shoal.cluster.slot_sets import ALL_SLOTS
 from shoal.cluster.state.history import Kind, Tag
@@ -134,22 +133,6 @@ def wrong_addresses(poll: ClusterPoll) -> Iterator[Finding]:
                 + _replacement_advice(poll, member),
                 [member.id],
             )
-
-
-def wildcard_addresses(poll: ClusterPoll) -> Iterator[Finding]:
-    """Warn of the nodes that are listed at 0.0.0.0 or ::, as Redis, Valkey and Shoal before 0.7 do."""
-    views = (node.view for node in poll.topology.nodes)
-    listed = {entry.id: entry.address for view in views for entry in view if is_wildcard(entry.host)}
-    if poll.is_cluster and listed:
-        yield Finding(
-            "wildcard-address",
-            "Nodes announce a wildcard address, which other machines and containers cannot reach.",
-            [f"Clients are redirected to {listing(sorted(listed.values()))}"],
-            "Put an address that clients can reach into cluster-announce-ip or "
-            "cluster-announce-client-ipv4, or with Compose into SHOAL_HOST.",
-            [node_id for node_id in listed if node_id in poll.members],
-            is_warning=True,
-        )
 
 
 def _replacement_advice(poll: ClusterPoll, primary: Member) -> str:

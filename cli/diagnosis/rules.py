@@ -53,7 +53,6 @@ _RULES = (
     hosts.full_memory,
     layout.failing_migrations,
     hosts.wrong_clocks,
-    reachability.wildcard_addresses,
     *RESILIENCE_RULES,
     losses.discarded_writes,
     losses.lost_keys,

@@ -1,18 +1,20 @@
-"""Risks in the settings of the nodes. Only `shoal why` looks for them, because it reads the settings once."""
+"""Risks in the settings of the nodes. They are not among the rules, because a poll reads no settings."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import AsyncExitStack, suppress
 
+from shoal.cli.console.output import text_of
 from shoal.cli.diagnosis.finding import Finding
 from shoal.cli.errors import CliError
-from shoal.cli.network.addresses import is_loopback
+from shoal.cli.network.addresses import is_loopback, is_wildcard
 from shoal.cli.network.client import Client, Credentials, connected
 from shoal.cli.observe.cluster_poll import ClusterPoll
 from shoal.cli.observe.wording import listing
 from shoal.cli.settings.differences import Comparison, compare
 from shoal.cli.settings.eviction import ADVICE, eviction_risks
+from shoal.cli.settings.reading import Settings
 from shoal.cli.tasks import for_each
 from shoal.cli.topology.peers import read_peer_addresses
 from shoal.cli.topology.views import LiveNode
@@ -37,6 +39,7 @@ async def examine_settings(poll: ClusterPoll, credentials: Credentials) -> list[
         *differing_nodes(comparison),
         *evicting_nodes(comparison),
         *loopback_addresses(misleading),
+        *(wildcard_addresses(comparison.nodes, comparison.settings) if poll.is_cluster else ()),
     ]
 
 
@@ -85,3 +88,29 @@ def loopback_addresses(nodes: Sequence[LiveNode]) -> Iterator[Finding]:
             [node.id for node in nodes],
             is_warning=True,
         )
+
+
+def wildcard_addresses(nodes: Sequence[LiveNode], settings: Mapping[str, Settings]) -> Iterator[Finding]:
+    """Warn of the nodes that redirect clients to 0.0.0.0 or ::. `settings` is keyed by node ID."""
+    if affected := [node for node in nodes if _redirects_to_wildcard(node, settings[node.id])]:
+        yield Finding(
+            "wildcard-address",
+            "Nodes announce a wildcard address, which other machines and containers cannot reach.",
+            [f"Clients get it from {listing(node.address for node in affected)}"],
+            "Put the machine's address in its place: in SHOAL_HOST with Compose, or else in "
+            "cluster-announce-client-ipv4 or cluster-announce-ip. If all clients support it, "
+            "SHOAL_ENDPOINT=unknown-endpoint (cluster-preferred-endpoint-type) works too.",
+            [node.id for node in affected],
+            is_warning=True,
+        )
+
+
+def _redirects_to_wildcard(node: LiveNode, settings: Settings) -> bool:
+    """Judge by the directives too, because only an external port may list the client addresses."""
+    client_ips = [text_of(settings.value(f"cluster-announce-client-ipv{version}")) for version in (4, 6)]
+    match settings.value("cluster-preferred-endpoint-type"):
+        case b"ip":
+            return any(map(is_wildcard, (node.entry.host, *client_ips)))
+        case b"hostname" if settings.value("cluster-external-port") not in (b"", b"0"):
+            return any(map(is_wildcard, client_ips))
+    return False

@@ -18,7 +18,7 @@ from shoal.cli.local.membership import Membership
 from shoal.cli.local.settings import change_settings
 from shoal.cli.local.state import SETTINGS_FILE, LocalCluster, node_directory, writing_to
 from shoal.cli.local.storage import Storage
-from shoal.cli.network.addresses import LOCAL_HOST, Address, is_ip
+from shoal.cli.network.addresses import LOCAL_HOST, Address, is_ip, is_wildcard
 from shoal.cli.network.client import Credentials
 
 ANNOUNCE = "cluster-announce-ip"
@@ -26,10 +26,6 @@ _LOOPBACK = (LOCAL_HOST, "::1")
 _ELSEWHERE = {socket.AF_INET: "198.51.100.1", socket.AF_INET6: "2001:db8::1"}
 """These are reserved for documentation, so only the default route leads to them."""
 _SAVED_ADDRESS = re.compile(rb"(?m)^(\w{40}) [^@\s]+(:\d+@)")
-
-
-def is_wildcard(host: str) -> bool:
-    return is_ip(host) and ip_address(host).is_unspecified
 
 
 def family_of(host: str) -> socket.AddressFamily:

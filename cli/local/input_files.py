@@ -10,9 +10,9 @@ from pathlib import Path
 from shoal.cli.errors import CliError
 from shoal.cli.local import plug_ins
 from shoal.cli.local.directives import groups_of, lines_of
-from shoal.cli.local.hosts import is_wildcard
 from shoal.cli.local.included import LOCATION_DIRECTIVES, ConfigReader
 from shoal.cli.local.state import LocalCluster
+from shoal.cli.network.addresses import is_wildcard
 
 _READ_BY_NODES = (
     "aclfile",

@@ -101,6 +101,10 @@ def is_loopback(host: str) -> bool:
     return is_ip(host) and ip_address(host).is_loopback
 
 
+def is_wildcard(host: str) -> bool:
+    return is_ip(host) and ip_address(host).is_unspecified
+
+
 def parse_seeds(text: str) -> Seeds:
     """Parse comma-separated addresses and URLs. Raises ValueError with a usage hint."""
     parts = [part.strip() for part in _BEFORE_URL.split(text) if part.strip(",")] or [text]

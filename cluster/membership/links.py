@@ -6,7 +6,6 @@ link proves that the peer is reachable. An inbound packet shows only that the pe
 
 from __future__ import annotations
 
-from shoal.cluster.addressing import is_wildcard, without_wildcard
 from shoal.cluster.bus.messages import Header
 from shoal.cluster.effects import CloseLink, Connect, FollowPrimary, Level
 from shoal.cluster.events import LinkClosed
@@ -325,14 +324,13 @@ def warn_of_announced_ip(context: Context) -> None:
 
 
 def warn_of_client_address(context: Context) -> None:
-    """Log each announced client IP that is invalid or a wildcard. Earlier releases accepted both."""
+    """Log each announced client IP that is a wildcard or invalid. Earlier releases accepted both."""
     address = context.settings.client_address
-    for text in filter(is_wildcard, (address.ipv4, address.ipv6, context.settings.announce_ip)):
+    for text in sorted({address.ipv4, address.ipv6, context.settings.announce_ip} & {"0.0.0.0", "::"}):
         context.log(
             Level.WARNING,
-            f"The announced address {text} names no host. Clients that can do so reuse the host that they "
-            f"have connected to, and the others are sent to {without_wildcard(text)}. "
-            "If those run elsewhere, announce an address that they can reach.",
+            f"The announced address {text} is a wildcard, which other machines and containers cannot reach. "
+            "Announce this machine's address, unless cluster-preferred-endpoint-type is unknown-endpoint.",
         )
     for version, text in ((4, address.ipv4), (6, address.ipv6)):
         if text and not is_ip_address(text, version=version):

@@ -6,7 +6,6 @@ import sys
 from contextlib import ExitStack
 
 import pytest
-import redis
 
 from tests.cli.conftest import shoal
 from tests.cli.published_ports import published
@@ -26,6 +25,10 @@ DIRECTIVES = (
     *("--cluster-announce-client-ipv4", OUTSIDE),
 )
 KEY, SLOT = "b", 3300
+SERVERS = [
+    pytest.param(SHOAL, id="shoal"),
+    pytest.param((str(VALKEY9_SERVER),), id="valkey9", marks=needs(VALKEY9_SERVER)),
+]
 
 
 def succeed(*arguments: object) -> dict:
@@ -38,13 +41,7 @@ def listed_addresses(node) -> set[str]:
     return {line.split()[1].partition("@")[0] for line in node.ask("CLUSTER", "NODES").splitlines()}
 
 
-@pytest.mark.parametrize(
-    "server",
-    [
-        pytest.param(SHOAL, id="shoal"),
-        pytest.param((str(VALKEY9_SERVER),), id="valkey9", marks=needs(VALKEY9_SERVER)),
-    ],
-)
+@pytest.mark.parametrize("server", SERVERS)
 def test_a_cluster_is_administered_through_its_published_ports(tmp_path, server):
     requests = bytearray()
     with running_nodes(tmp_path, 3, *DIRECTIVES, command=server) as nodes, ExitStack() as stack:
@@ -70,24 +67,15 @@ def test_a_cluster_is_administered_through_its_published_ports(tmp_path, server)
         assert nodes[2].ask("GET", KEY) == "value"
 
 
-@needs(VALKEY9_SERVER)
-def test_create_check_and_why_warn_of_a_wildcard_address(tmp_path):
+@pytest.mark.parametrize("server", SERVERS)
+def test_create_check_and_why_warn_of_a_wildcard_address(tmp_path, server):
     wildcard = (*DIRECTIVES[:-1], "0.0.0.0")
-    with running_nodes(tmp_path, 1, *wildcard, command=(str(VALKEY9_SERVER),)) as (node,):
-        for command in (("create", "--yes"), ("check",), ("why", "cluster")):
-            assert "announce a wildcard address" in shoal(*command, node.address).out
-        node.ask("CONFIG", "SET", "cluster-announce-client-ipv4", HOST)
-        assert "wildcard address" not in shoal("check", node.address).out
-
-
-@pytest.mark.parametrize("directive", ["cluster-announce-client-ipv4", "cluster-announce-ip"])
-def test_the_tool_and_redis_py_keep_their_host_in_place_of_a_wildcard(tmp_path, directive):
-    directives = ("--cluster-enabled", "yes", "--bind", HOST, OUTSIDE, f"--{directive}", "0.0.0.0")
-    with running_nodes(tmp_path, 2, *directives) as nodes:
-        first, second = (f"{OUTSIDE}:{node.port}" for node in nodes)
-        succeed("create", first, second, "--yes")
-        with redis.RedisCluster(OUTSIDE, nodes[1].port) as client:
-            assert client.set(KEY, "value")
-            moved = succeed("reshard", first, "--ranges", SLOT, "--to", second, "--key-by-key", "--yes")
-            assert (moved["moved_keys"], client.get(KEY)) == (1, b"value")
-            assert {node.name for node in client.get_nodes()} == {first, second}
+    with running_nodes(tmp_path, 1, *wildcard, command=server) as (node,):
+        commands = (("create", "--yes", "--if-needed"), ("check", "--strict"), ("why", "cluster"))
+        for command in commands:
+            done = shoal(*command, node.address)
+            assert done.status == 0 and "announce a wildcard address" in done.out
+        node.ask("CONFIG", "SET", "cluster-preferred-endpoint-type", "unknown-endpoint")
+        for command in commands:
+            done = shoal(*command, node.address)
+            assert done.status == 0 and "wildcard address" not in done.out

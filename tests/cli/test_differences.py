@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import pytest
 import trio
 
-from shoal.cli.diagnosis.settings import announcing_loopback, loopback_addresses
+from shoal.cli.diagnosis.settings import announcing_loopback, loopback_addresses, wildcard_addresses
 from shoal.cli.network.addresses import Address
 from shoal.cli.settings.defaults import DEFAULTS
 from shoal.cli.settings.differences import Comparison
@@ -87,6 +87,26 @@ def test_users_are_compared_by_what_they_may_do(first, second, is_same):
 def test_a_loopback_address_is_a_risk_if_the_node_listens_on_all(host, bind, warns):
     nodes = announcing_loopback(two_shards({"bind": bind}, host=host))
     assert len(list(loopback_addresses(nodes))) == warns
+
+
+@pytest.mark.parametrize(
+    ("host", "client_ip", "endpoint", "external_port", "warns"),
+    [
+        ("0.0.0.0", "", "ip", "0", 1),
+        ("10.0.0.1", "0.0.0.0", "hostname", "6390", 1),
+        ("10.0.0.1", "192.0.2.7", "hostname", "6390", 0),
+        ("0.0.0.0", "0.0.0.0", "hostname", "0", 0),
+        ("0.0.0.0", "0.0.0.0", "unknown-endpoint", "6390", 0),
+    ],
+)
+def test_a_wildcard_is_a_risk_if_redirects_name_it(host, client_ip, endpoint, external_port, warns):
+    directives = {
+        "cluster-announce-client-ipv4": client_ip,
+        "cluster-preferred-endpoint-type": endpoint,
+        "cluster-external-port": external_port,
+    }
+    cluster = two_shards(directives, host=host)
+    assert len(list(wildcard_addresses(cluster.nodes, cluster.settings))) == warns
 
 
 def test_the_tool_knows_the_defaults_of_the_server():

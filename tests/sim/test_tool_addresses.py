@@ -137,22 +137,7 @@ def test_an_invalid_client_ip_is_ignored_with_a_warning():
     assert run_tool(cluster, "check")[0] == 0
 
 
-@pytest.mark.parametrize(
-    ("library", "version", "host"),
-    [
-        ("redis-py", "8.2.0", ""),
-        ("redis-py(django-redis_v7.0.0)", "10.0.0", ""),
-        ("redis-py", "8.1.0", "127.0.0.1"),
-        ("node-redis", "unknown", "127.0.0.1"),
-        ("ioredis", "6.0.0", "127.0.0.1"),
-    ],
-)
-def test_no_client_is_sent_to_a_wildcard_address(library, version, host):
+def test_a_wildcard_address_is_announced_with_a_warning():
     cluster = Cluster(0, (0, 0), cluster_announce_client_ipv4="0.0.0.0")
-    names = [("CLIENT", "SETINFO", "LIB-NAME", library), ("CLIENT", "SETINFO", "LIB-VER", version)]
-    reports = [("CLUSTER", name) for name in ("SLOTS", "SHARDS", "NODES")]
-    _, _, moved, slots, *others = cluster.ask_all(cluster.nodes[1], [*names, ("GET", KEY), *reports])
-    assert str(moved).endswith(f"MOVED 0 {host}:{PORT}")
-    assert {owner[0] for _, _, owner in slots} == {host or None}
-    assert "0.0.0.0" not in repr([slots, others]).replace("10.0.0.0", "")
-    assert any("0.0.0.0 names no host" in line for line in cluster.log)
+    assert str(cluster.ask_all(cluster.nodes[1], [("GET", KEY)])[0]).endswith(f"MOVED 0 0.0.0.0:{PORT}")
+    assert sum("0.0.0.0 is a wildcard" in line for line in cluster.log) == len(cluster.nodes)

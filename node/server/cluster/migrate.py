@@ -20,7 +20,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from shoal.cluster.addressing import Addressing, without_wildcard
+from shoal.cluster.addressing import Addressing
 from shoal.cluster.slots import key_slot
 from shoal.node.dataset.database import Database
 from shoal.node.dataset.types.hashes import ExpiringHash
@@ -56,7 +56,7 @@ def is_member_address(context: ServerContext, host: str, port: int) -> bool:
 
 
 def _has_peer_address(node: Node, host: str, port: int) -> bool:
-    return host in (node.ip, without_wildcard(node.ip)) and port in (node.tcp_port, node.tls_port)
+    return host == node.ip and port in (node.tcp_port, node.tls_port)
 
 
 def peer_address_for(context: ServerContext, slot: int, host: str, port: int) -> tuple[str, int]:
@@ -81,7 +81,6 @@ def _has_client_address(node: Node, host: str, port: int) -> bool:
     if not any(announced) or not node.ip:
         return False
     hosts = {announced.ipv4, announced.ipv6} - {""} or {node.ip}
-    hosts |= set(map(without_wildcard, hosts))
     if hosts & {"127.0.0.1", "::1"}:
         hosts.add("localhost")  # redis-cli keeps the name under which it was given its first node
     ports = {announced.tcp_port, announced.tls_port} - {0} or {node.tcp_port, node.tls_port}

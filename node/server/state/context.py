@@ -30,7 +30,6 @@ from shoal.node.server.state.remembered_pops import RememberedPops
 from shoal.node.server.state.session import Session
 from shoal.node.server.state.statistics import Statistics
 from shoal.node.server.state.sync_attempts import SyncAttempts
-from shoal.node.server.state.unknown_endpoints import supports_unknown_endpoint
 from shoal.support.releases import find_release
 
 if TYPE_CHECKING:
@@ -171,7 +170,6 @@ class ServerContext:
             tls=session.is_tls if session else config.tls_cluster,
             ipv6=local_address.startswith("["),
             network=network,
-            supports_unknown_endpoint=session is not None and supports_unknown_endpoint(session),
         )
 
     def new_session_id(self) -> int:

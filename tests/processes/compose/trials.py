@@ -26,7 +26,7 @@ from tests.processes.compose.workload import start_python_in_container
 from tests.processes.compose.writers import CLIENTS, Writer, is_timeout
 from tests.processes.nodes import HOST, ask, wait_until
 
-RELEASES = {"0.4.0": "81a858dc", "0.5.0": "048b64a0"}
+RELEASES = {"0.4.0": "81a858dc", "0.5.0": "048b64a0", "0.6.0": "4bc8a32d"}
 IDLE_SECONDS = 110
 MAX_IDLE_SHARE = 0.1
 LAN_ADDRESS = "192.0.2.7"
@@ -164,8 +164,9 @@ class GuideTrial:
         password = self._terminal.environment["REDISCLI_AUTH"]
         options = ("--name=outside", f"--add-host=host.docker.internal:{HOST_GATEWAY}")
         start_python_in_container(options, "-c", THROUGH_THE_HOST, password)
-        self._terminal.type("docker wait outside", "0")
-        self._terminal.type("docker logs outside", "host.docker.internal")
+        self._terminal.type("docker wait outside")
+        self._terminal.type("docker logs outside 2>&1", "host.docker.internal")
+        self._terminal.type("! docker compose logs create | grep wildcard")
         self._terminal.type("docker rm outside")
         self._check_keys(connect(port=7100, password=password))
 
