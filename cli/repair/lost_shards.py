@@ -27,17 +27,21 @@ class Shape(NamedTuple):
 def nodes_without_shard(existing: ExistingCluster, shards: Shards) -> list[LiveNode]:
     """Return the nodes that replace members of shards without slots, by shard and with the primary first.
 
-    An interrupted run may have given them their roles. One that an operator has put into another shard stays.
+    An interrupted run may have given them their former roles. A node with any other role has it from an
+    operator, and keeps it.
     """
     owners = existing.owner_ids
     homeless = {node_id for shard in shards if owners.isdisjoint(shard) for node_id in shard}
     pairs = [(node, lost) for node, lost in existing.replacements if lost.id in homeless]
-    ids = {node.id for node, _ in pairs}
-    return [
-        node
-        for node, _ in sorted(pairs, key=lambda pair: _former_place(pair[1]))
-        if node.is_primary or node.entry.primary_id in ids
-    ]
+    former_primaries = {node.id for node, lost in pairs if lost.is_primary}
+
+    def is_unassigned_or_as_before(node: LiveNode) -> bool:
+        if node.is_primary:
+            return node.id in former_primaries or not node.entry.ranges
+        return node.entry.primary_id in former_primaries
+
+    ordered = (node for node, _ in sorted(pairs, key=lambda pair: _former_place(pair[1])))
+    return list(filter(is_unassigned_or_as_before, ordered))
 
 
 def _former_place(lost: NodeEntry) -> tuple[str, bool, str]:

@@ -341,3 +341,30 @@ def test_two_lost_nodes_of_different_shards_do_not_undo_a_change_of_shape():
     wipe(cluster.shards[1][1])
     create(cluster, "--replicas", 1).run()
     assert shard_sizes(cluster) == [3, 3]
+
+
+def add_by_hand(cluster: Cluster, node: Node, *role: object, slots: int = 0) -> None:
+    seed = address(cluster.nodes[0])
+    assert run_line(cluster, " ".join(map(str, ("shoal add-node", address(node), seed, *role)))) == 0
+    if slots:
+        assert (
+            run_line(cluster, f"shoal reshard {seed} --from all --to {address(node)} --slots {slots} --yes")
+            == 0
+        )
+
+
+@pytest.mark.parametrize("is_second_shard", [False, True], ids=["swapped-roles", "two-primaries"])
+def test_a_shard_that_the_operator_has_rebuilt_keeps_its_roles_and_slots(is_second_shard):
+    cluster = Cluster(0, (1, 1, 1))
+    command = give_up_shard(cluster)
+    former_primary, former_replica = cluster.shards[1]
+    add_by_hand(cluster, former_replica, slots=100)
+    if is_second_shard:
+        add_by_hand(cluster, former_primary, slots=100)
+    else:
+        add_by_hand(cluster, former_primary, "--primary-id", address(former_replica))
+    sizes = shard_sizes(cluster)
+    warnings = command.run()["warnings"]
+    assert not any("not restored" in text for text in warnings), warnings
+    assert shard_sizes(cluster) == sizes
+    assert all(len(node.view.nodes) == 6 for node in cluster.nodes)
