@@ -20,10 +20,11 @@ COPY --chown=10001 . /release
 ENV PYTHONPATH=/release/src SHOAL_PURE=1
 RUN python -m compileall -q /release/src /release/cluster /release/node /release/cli
 USER 0
-RUN sed -i 's/import script$/import main as script/' /opt/shoal/bin/shoal
+RUN grep -q '^def script' /release/cli/main.py || \\
+    sed -i 's/import script$/import main as script/' /opt/shoal/bin/shoal
 USER 10001:10001
 """
-"""The releases' tool has another entry point."""
+"""Before 0.6, the tool has another entry point."""
 
 
 def prepare_context(context: Path, wheel: Path) -> None:

@@ -37,7 +37,8 @@ class Terminal(Place):
         if command.startswith("export "):
             self.environment.update(word.split("=", 1) for word in command.split()[1:])
             return
-        if "SHOAL_HOST=0.0.0.0" in command:
+        settings = self.folder / ".env"
+        if settings.exists() and "SHOAL_HOST=0.0.0.0" in settings.read_text():
             self._publish_without_address()
         command = re.sub(r"(shoal |redis-)cli(?= )", r"\g<0> --no-raw", command.replace(" --build", ""))
         type_in(self, command, shown)

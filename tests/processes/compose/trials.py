@@ -219,6 +219,19 @@ def single_shard(terminal: Terminal) -> None:
     terminal.type(f"{tool} info")
     terminal.type(f"{tool} backup monday")
     terminal.type(f"{tool} cli --user app --pass secret GET greeting", '"hello"')
+    _import_with_journal(terminal, tool)
+
+
+def _import_with_journal(terminal: Terminal, tool: str) -> None:
+    """The tool's volume takes the journal of an import."""
+    source = "docker exec source shoal cli -p 6379"
+    options = "--detach --name source --network shoal-single-shard_default --no-healthcheck"
+    terminal.type(f"docker run {options} shoal shoal-server --bind '*' --protected-mode no")
+    wait_until(lambda: "Ready to accept" in run("docker", "logs", "source"), "the source serves")
+    terminal.type(f"{source} SET imported yes", "OK")
+    terminal.type(f"{tool} import --from source:6379 --copy")
+    terminal.type(f"{tool} cli GET imported", '"yes"')
+    terminal.type("docker compose exec shard find /data/.state/shoal-imports -type f | grep .")
 
 
 def failed_start(terminal: Terminal) -> None:
@@ -275,6 +288,7 @@ def upgrade(terminal: Terminal) -> None:
     for commit in RELEASES.values():
         build_release(commit, terminal.folder / commit)
     run("ip", "address", "add", LAN_ADDRESS, "dev", "lo")
+    _upgrade_cluster(terminal, "0.6.0", "SHOAL_HOST=0.0.0.0")
     _upgrade_cluster(
         terminal, "0.5.0", "SHOAL_PASSWORD=secret SHOAL_PORT_PREFIX=710", port=7100, password="secret"
     )
@@ -308,7 +322,7 @@ def _upgrade_cluster(
     terminal.type(f"shoal check {host}:{port} --strict")
     with connect(host, port, password) as client:
         assert client.mget_nonatomic(keys) == keys
-    if version == max(RELEASES):  # the way back leaves an outdated AOF behind
+    if version != "0.4.0":  # the way back may leave an outdated AOF behind
         terminal.type("docker compose down")
         _start_release(terminal, version, "compose.yaml", settings)
         with connect(host, port, password) as client:
