@@ -174,7 +174,7 @@ class KeyCopier:
         if broken and not self._has_warned_of_restart:
             self._has_warned_of_restart = True
             self._printer.warning(
-                "The source may have lost data since the last copy, as in a restart, so no key is updated."
+                "The source may have been restarted or flushed since the last copy, so no key is updated."
             )
         return {key: entry for key, entry in entries.items() if entry.run not in broken}
 

@@ -24,7 +24,7 @@ class Obstacle(Enum):
 
     NONE = ""
     EMPTY_SOURCE = "the source is empty, so these may be the only copies"
-    RESTARTED_SOURCE = "the source may have lost data since, as in a restart, so these may be the only copies"
+    LOST_DATA = "the source may have been restarted or flushed since, so these may be the only copies"
     NOT_OURS = "the target has values that no import wrote"
     REFUSED = "deleting needs DEL on the target, and either EVAL or WATCH and MULTI"
 
@@ -75,7 +75,7 @@ class Orphans:
         deleted = {
             each.key: each for each in orphans if self._source.owner_of(each.key) in successors[each.run]
         }
-        self._keep([entry for entry in orphans if entry.key not in deleted], Obstacle.RESTARTED_SOURCE)
+        self._keep([entry for entry in orphans if entry.key not in deleted], Obstacle.LOST_DATA)
         return list(deleted.values())
 
     async def _delete(self, journal: Journal, orphans: Sequence[Entry]) -> None:

@@ -232,6 +232,28 @@ def test_a_source_that_has_restarted_empty_changes_no_copy(pair, tmp_path):
             assert target.ask("MGET", "lost", "fragment") == ["old", "old"]
 
 
+@pytest.mark.parametrize("command", ["FLUSHALL", "FLUSHDB"])
+def test_a_source_that_was_flushed_and_written_to_changes_no_copy(pair, command):
+    source, target = pair
+    fill(source, "lost", "fragment")
+    copy(source, target)
+    source.ask(command)
+    fill(source, "fragment", value="new")
+    report = copy(source, target, "--prune").document
+    assert (report["conflicts"], report["orphaned"]) == (["fragment"], ["lost"])
+    assert target.ask("MGET", "lost", "fragment") == ["old", "old"]
+
+
+def test_flushing_one_of_several_databases_is_a_deletion(pair):
+    source, target = pair
+    fill(source, "key")
+    source.ask("EVAL", "redis.call('SELECT', 3) redis.call('SET', 'cached', 1)", 0)
+    copy(source, target)
+    source.ask("EVAL", "redis.call('SELECT', 3) redis.call('FLUSHDB')", 0)
+    fill(source, "key", value="new")
+    assert (copy(source, target, "--prune").status, are_equal(source, target)) == (0, True)
+
+
 def test_a_target_that_has_restarted_is_still_updated_and_pruned(pair, tmp_path):
     source, _ = pair
     with running_node(tmp_path / "target") as target:
