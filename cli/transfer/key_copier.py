@@ -27,6 +27,7 @@ from shoal.cli.errors import ReplyError
 from shoal.cli.network.client import Command
 from shoal.cli.tasks import with_grace_period
 from shoal.cli.transfer.change_filter import ChangeFilter
+from shoal.cli.transfer.clock import TOLERANCE_MS
 from shoal.cli.transfer.comparison import Comparison
 from shoal.cli.transfer.conflicts import Conflicts, Replace
 from shoal.cli.transfer.copy_digests import copy_digest
@@ -208,7 +209,6 @@ class KeyCopier:
         unconfirmed = (entries.get(key, Entry(key, UNKNOWN, UNKNOWN)) for key in sorted(vanished))
         self._journal.put(entry._replace(incarnation="") for entry in unconfirmed)
         equal = {value.key: value for value in values if value.key not in differences}
-        await self._copy_expiries(list(equal.values()), entries)
         # The doubtful keys were read again. If one has changed, we do not know what the comparison saw.
         reread = [key for key in doubtful if key in equal]
         current = await self._source.dump(reread)
@@ -216,11 +216,35 @@ class KeyCopier:
             value = equal[key]
             if current.payloads.get(key) != value.payload:
                 equal[key] = value._replace(fingerprint=value.fingerprint._replace(digest=UNKNOWN.digest))
-        await self._writer.adopt(list(equal.values()), incarnations, entries)
+        await self._adopt(list(equal.values()), incarnations, entries)
         return [value for value in values if value.key not in equal and value.key not in vanished]
 
-    async def _copy_expiries(self, equal: Sequence[Value], entries: Mapping[bytes, Entry]) -> None:
-        """Give equal keys the source's expiry, if they move or if it has changed since their copy."""
+    async def _adopt(
+        self, equal: Sequence[Value], incarnations: dict[str, str], entries: Mapping[bytes, Entry]
+    ) -> None:
+        with_own_expiry = await self._find_own_expiries(equal, entries)
+        await self._copy_expiries(equal, entries, with_own_expiry)
+        await self._writer.adopt(equal, incarnations, entries, with_own_expiry)
+
+    async def _find_own_expiries(self, equal: Sequence[Value], entries: Mapping[bytes, Entry]) -> set[bytes]:
+        """Return the keys that a client of the target has given another expiry than the source has."""
+        wanted = {
+            value.key: value.fingerprint.expiry_ms
+            for value in equal
+            if value.fingerprint.expiry_ms and value.key in entries and entries[value.key].incarnation
+        }
+        (replies,) = await self._target.call_each(list(wanted), b"PEXPIRETIME")
+        return {
+            key
+            for key, reply in replies.items()
+            if isinstance(reply, int) and reply != entries[key].target.expiry_ms
+            if abs(reply - wanted[key]) > TOLERANCE_MS
+        }
+
+    async def _copy_expiries(
+        self, equal: Sequence[Value], entries: Mapping[bytes, Entry], with_own_expiry: set[bytes]
+    ) -> None:
+        """Give equal keys the source's expiry, if they move or if only the source has changed it."""
         requests: dict[bytes, list[Command]] = {}
         for value in equal:
             expiry_ms = value.fingerprint.expiry_ms
@@ -229,9 +253,8 @@ class KeyCopier:
                 is_due = self._moves
             else:
                 may_lack_it = not entry.is_created and (self._moves or not entry.incarnation)
-                is_due = may_lack_it or not self._source.clock.is_same_expiry(
-                    entry.source.expiry_ms, expiry_ms
-                )
+                has_changed = not self._source.clock.is_same_expiry(entry.source.expiry_ms, expiry_ms)
+                is_due = may_lack_it or (has_changed and value.key not in with_own_expiry)
             if expiry_ms and is_due:
                 requests[value.key] = [("PEXPIRE", value.key, self._source.clock.ttl_ms(expiry_ms))]
         for key, (reply,) in (await self._target.call(requests)).items():
@@ -302,8 +325,7 @@ class KeyCopier:
         if not is_moved and self._may_replace(value, entry):
             await self._writer.write_staged(await stage_value(), replace=True, is_created=False)
         elif await self._is_equal_in_chunks(value):
-            await self._copy_expiries([value], entries)
-            await self._writer.adopt([value], incarnations, entries)
+            await self._adopt([value], incarnations, entries)
         else:
             trusted = await self._find_trusted(entries)
             await self._update([await stage_value() if trusted else value], trusted)

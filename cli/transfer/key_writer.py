@@ -5,7 +5,7 @@ An entry names the primary's incarnation, which ends with a restart or a failove
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Container, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from math import inf
@@ -95,26 +95,27 @@ class KeyWriter:
             raise refusal(key, outcome)
 
     async def adopt(
-        self, values: Sequence[Value], incarnations: dict[str, str], earlier: Mapping[bytes, Entry]
+        self,
+        values: Sequence[Value],
+        incarnations: dict[str, str],
+        earlier: Mapping[bytes, Entry],
+        with_own_expiry: Container[bytes],
     ) -> None:
-        """Record keys that were found equal on both sides while the primaries had these `incarnations`."""
+        """Record keys that were found equal on both sides while the primaries had these `incarnations`.
+
+        A key whose expiry a client has changed keeps its earlier fingerprint, so that it stays a change.
+        """
         results = await self._target.call({value.key: _read_back_commands(value) for value in values})
         is_confirmed = incarnations == self._target.incarnations
         entries = []
         for value in values:
             incarnation = self._target.incarnation_of(value.key) if is_confirmed else ""
             copy = _pop_fingerprint(value, results[value.key])
-            is_ours = value.key in earlier and self._is_still_ours(earlier[value.key], value, copy)
+            if value.key in with_own_expiry:
+                copy = earlier[value.key].target
+            is_ours = value.key in earlier and _is_still_ours(earlier[value.key], value, copy)
             entries.append(Entry(value.key, value.fingerprint, copy, incarnation, is_adopted=not is_ours))
         self._journal.put(entries)
-
-    def _is_still_ours(self, entry: Entry, value: Value, copy: Fingerprint) -> bool:
-        """Whether an equal key is the one that we wrote, although its payload may differ on one side."""
-        has_new_expiry = entry.target != UNKNOWN and entry.target.expiry_ms != copy.expiry_ms
-        was_due = not self._source.clock.is_same_expiry(entry.source.expiry_ms, value.fingerprint.expiry_ms)
-        if entry.is_adopted or (has_new_expiry and entry.incarnation and not was_due):
-            return False
-        return entry.target.digest == copy.digest or entry.source.digest == value.fingerprint.digest
 
     async def update(self, values: Sequence[Value], entries: Mapping[bytes, Entry]) -> set[bytes]:
         """Overwrite the copies that the entries describe, and return their keys. Other values stay.
@@ -207,6 +208,12 @@ class KeyWriter:
             ("RENAME" if replace else "RENAMENX", name, value.key),
             *_read_back_commands(value),
         ]
+
+
+def _is_still_ours(entry: Entry, value: Value, copy: Fingerprint) -> bool:
+    """Whether an equal key is the one that we wrote, although its payload may differ on one side."""
+    has_same_payload = entry.target.digest == copy.digest or entry.source.digest == value.fingerprint.digest
+    return has_same_payload and not entry.is_adopted
 
 
 def _pending_record(batch: Batch, is_created: bool) -> Record:

@@ -119,6 +119,21 @@ def test_replace_restores_an_expiry_that_only_the_target_has_changed(pair):
     assert (copy(source, target, "--replace").status, are_equal(source, target)) == (0, True)
 
 
+def test_an_expiry_that_the_target_has_changed_survives_every_later_run(pair):
+    source, target = pair
+    for key in ("expiry", "value"):
+        source.ask("SET", key, "old", "EX", 1000)
+    copy(source, target)
+    for key in ("expiry", "value"):
+        target.ask("EXPIRE", key, 9000)
+    for seconds in (100, 200):
+        source.ask("EXPIRE", "expiry", seconds)
+        assert copy(source, target).status == 0
+    source.ask("SET", "value", "new", "KEEPTTL")
+    assert copy(source, target).document["conflicts"] == ["value"]
+    assert min(target.ask("TTL", key) for key in ("expiry", "value")) > 1000
+
+
 @pytest.mark.parametrize("elements", [3, 5000], ids=["sparse", "dense"])
 def test_counting_a_hyperloglog_is_no_change(pair, elements):
     source, target = pair
