@@ -7,8 +7,8 @@ So the missing rules are created after the keys are copied.
 from __future__ import annotations
 
 import shlex
-from collections.abc import Container, Iterable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable, Container, Iterable, Iterator
+from contextlib import AbstractAsyncContextManager, contextmanager, nullcontext
 from typing import NamedTuple
 
 from shoal.cli.console.output import Printer, text_of
@@ -96,8 +96,13 @@ class CompactionRuleCopier:
         self._created = 0
         self.failures: dict[Rule, str] = {}
 
-    async def copy(self, rules: Iterable[Rule], conflicts: Container[bytes]) -> None:
-        """Create the rules that the target lacks.
+    async def copy(
+        self,
+        rules: Iterable[Rule],
+        conflicts: Container[bytes],
+        changing: Callable[[list[bytes]], AbstractAsyncContextManager[object]] = nullcontext,
+    ) -> None:
+        """Create the rules that the target lacks, each within `changing` for its two keys.
 
         Keys in `conflicts` were not copied, so they get no rule.
         """
@@ -109,7 +114,8 @@ class CompactionRuleCopier:
             try:
                 present = _rules_in(rule.source, await target.call("TS.INFO", rule.source))
                 if all(each.destination != rule.destination for each in present):
-                    await target.call(*rule.command())
+                    async with changing([rule.source, rule.destination]):
+                        await target.call(*rule.command())
                     self._created += 1
             except ReplyError as error:
                 self.failures[rule] = str(error)

@@ -431,7 +431,7 @@ async def _copy(job: Job, importers: Sequence[Importer], conflicts: Conflicts) -
         await importer.confirm(with_replicas=not job.copy)
         importer.list_arrivals(trusts_scan=trusts_scan)
         rules = await _read_rules(job)
-        await job.rules.copy(rules, conflicts)
+        await job.rules.copy(rules, conflicts, importer.changing_copies)
         importer.linked = linked_keys(rules)
 
 

@@ -8,7 +8,8 @@ last writes. So the source keeps everything until the target and its replicas ha
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import AsyncIterator, Sequence
+from contextlib import asynccontextmanager
 from functools import partial
 from typing import NamedTuple
 
@@ -17,9 +18,11 @@ from shoal.cli.migration.progress import ProgressDisplay
 from shoal.cli.tasks import with_grace_period
 from shoal.cli.transfer.arrivals import Arrivals
 from shoal.cli.transfer.change_filter import open_change_filter
+from shoal.cli.transfer.copy_digests import copy_digest
 from shoal.cli.transfer.dataset import Dataset
 from shoal.cli.transfer.journal import Entry, Journal
 from shoal.cli.transfer.key_copier import GRACE_SECONDS, ChangeFinder, KeyCopier
+from shoal.cli.transfer.key_writer import find_copies
 from shoal.cli.transfer.lineage import Lineage
 from shoal.cli.transfer.pipeline import run_pipeline
 from shoal.cli.transfer.scan import scan
@@ -123,6 +126,19 @@ class Importer:
             self._arrivals.add(expiries)
         if trusts_scan:
             self._arrivals.known_held += self.journal.unchanged_keys
+
+    @asynccontextmanager
+    async def changing_copies(self, keys: Sequence[bytes]) -> AsyncIterator[None]:
+        """Record the payloads that a command of ours gives to some copies, so that they stay our copies."""
+        entries = [each for each in self.journal.find(keys).values() if each.run == self.journal.run]
+        intact = await find_copies(self._target, entries)
+        yield
+        batch, _ = await self._target.try_dump(list(intact))
+        self.journal.put(
+            each._replace(target=each.target._replace(digest=copy_digest(batch.payloads[each.key])))
+            for each in entries
+            if each.key in batch.payloads
+        )
 
     async def delete_copied(self, progress: ProgressDisplay) -> None:
         """Delete the keys that the target holds. Those that have changed are copied again, a few times."""

@@ -122,7 +122,7 @@ class Journal:
         if database.execute("PRAGMA user_version").fetchone() == (0,):
             database.executescript(_UPGRADE)
         last_runs = [self._value(f"SELECT max(run) FROM {table}") for table in ("copies", "records", "runs")]
-        self._run = max(filter(None, last_runs), default=0) + 1
+        self.run = max(filter(None, last_runs), default=0) + 1
         self.has_earlier_runs = not self.is_empty
         self._logged_incarnations: set[str] = set()
         self._changes: ChangeFilter | None = None
@@ -147,11 +147,11 @@ class Journal:
 
     def begin_run(self, source: Lineage) -> None:
         with self._database:
-            self._database.execute("INSERT INTO runs VALUES (?, ?)", (self._run, source.encode()))
+            self._database.execute("INSERT INTO runs VALUES (?, ?)", (self.run, source.encode()))
 
     def finish_copy(self) -> None:
         with self._database:
-            self._database.execute("INSERT INTO finished_copies VALUES (?)", (self._run,))
+            self._database.execute("INSERT INTO finished_copies VALUES (?)", (self.run,))
 
     def is_finished_copy(self, run: int) -> bool:
         return bool(self._value("SELECT 1 FROM finished_copies WHERE run = ?", run))
@@ -176,7 +176,7 @@ class Journal:
         for entries in self._read_table("1"):
             keys = [entry.key for entry in entries]
             rows = [
-                (self._run, key)
+                (self.run, key)
                 for key, differs in zip(keys, changes.may_differ(keys), strict=True)
                 if not differs
             ]
@@ -193,7 +193,7 @@ class Journal:
         for entries in self._read_table("1"):
             yield Record.of(*entries)
         for _, record, run in self._read_log():
-            if run < self._run:
+            if run < self.run:
                 yield record
 
     def _index_changed(self, position: int, record: Record, run: int, differs: Sequence[int]) -> None:
@@ -203,7 +203,7 @@ class Journal:
             self._index(changed, run)
             if unchanged.keys:
                 query = "UPDATE records SET record = ?, run = ? WHERE rowid = ?"
-                self._database.execute(query, (_encode(unchanged), self._run, position))
+                self._database.execute(query, (_encode(unchanged), self.run, position))
             else:
                 self._database.execute("DELETE FROM records WHERE rowid = ?", (position,))
 
@@ -230,7 +230,7 @@ class Journal:
     def _append(self, record: Record) -> None:
         if record.keys:
             self._expect(record.keys)
-            self._database.execute("INSERT INTO records VALUES (?, ?)", (_encode(record), self._run))
+            self._database.execute("INSERT INTO records VALUES (?, ?)", (_encode(record), self.run))
 
     def _note(self, record: Record) -> None:
         self._logged_incarnations.update(record.incarnations)
@@ -241,7 +241,7 @@ class Journal:
 
     def mark_missing(self, keys: Iterable[bytes]) -> None:
         """Note that these keys have gone from the source. Their entries stay, because their copies do."""
-        self._change_rows(f"UPDATE copies SET missed_in_run = {self._run}", list(keys))
+        self._change_rows(f"UPDATE copies SET missed_in_run = {self.run}", list(keys))
 
     def _change_rows(self, statement: str, keys: Sequence[bytes]) -> None:
         if keys:
@@ -285,7 +285,7 @@ class Journal:
     def expiries(self, *, with_unchanged: bool) -> Iterator[dict[bytes, int]]:
         """Iterate over this run's keys, with their expiries on the source. The caller must change nothing."""
         if self._has_rows("copies"):  # otherwise no key came twice, because it would have been looked up
-            for entries in self._select("run = ? AND NOT missed_in_run", self._run):
+            for entries in self._select("run = ? AND NOT missed_in_run", self.run):
                 yield {entry.key: entry.source.expiry_ms for entry in entries}
         for _, record, _ in self._read_log(after=0 if with_unchanged else self._unchanged_until):
             yield dict(zip(record.keys, record.source_expiries, strict=True))
@@ -311,19 +311,19 @@ class Journal:
         if not self._has_rows("copies") and self._logged_incarnations.issubset(except_incarnations):
             return iter(())
         condition = f"run = ? AND NOT missed_in_run AND term NOT IN ({_placeholders(except_incarnations)})"
-        return self._select(condition, self._run, *except_incarnations)
+        return self._select(condition, self.run, *except_incarnations)
 
     def batches_of_earlier_runs(self) -> Iterator[list[Entry]]:
         """Like `batches`, for the entries that this run has neither renewed nor found missing."""
         if not self.has_earlier_runs:
             return iter(())
-        return self._select("run < ? AND missed_in_run < ?", self._run, self._run)
+        return self._select("run < ? AND missed_in_run < ?", self.run, self.run)
 
     def batches_of_missing(self) -> Iterator[list[Entry]]:
         """Like `batches`, for the keys that this run has found missing on the source."""
         if not self._has_rows("copies"):
             return iter(())
-        return self._select("missed_in_run = ?", self._run)
+        return self._select("missed_in_run = ?", self.run)
 
     def _select(self, condition: str, *parameters: object) -> Iterator[list[Entry]]:
         self._merge_log()

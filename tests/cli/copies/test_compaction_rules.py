@@ -29,3 +29,24 @@ def test_a_failed_import_leaves_the_rules_and_a_complete_one_creates_them(tmp_pa
         for time, value in ((1, 5), (2, 7), (11, 1)):
             node.ask("TS.ADD", "{a}cpu", time, value)
         assert node.ask("TS.RANGE", "{a}cpu:max", "-", "+") == [[0, "7"]]
+
+
+@pytest.mark.parametrize("times", [[2], [2, 11]], ids=["one series changes", "both change"])
+def test_series_whose_rule_an_import_has_created_are_updated_and_pruned(tmp_path, times):
+    with (
+        running_node(tmp_path / "source", command=(str(STACK74_SERVER),)) as source,
+        running_node(tmp_path / "target") as target,
+    ):
+
+        def copy_and_compare():
+            copied = shoal("import", target.address, "--from", source.address, "--copy", "--prune")
+            return copied.status, shoal("compare", source.address, target.address).status
+
+        for command in ("SET other 1", "TS.CREATE {a}cpu", "TS.CREATE {a}cpu:max", RULE):
+            source.ask(*command.split())
+        assert copy_and_compare() == (0, 0)
+        for time in times:
+            source.ask("TS.ADD", "{a}cpu", time, 5)
+        assert copy_and_compare() == (0, 0)
+        source.ask("DEL", "{a}cpu", "{a}cpu:max")
+        assert copy_and_compare() == (0, 0)
