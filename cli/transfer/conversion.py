@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Sequence
+from typing import Any
 
 from shoal.cli.transfer.formats import Format, has_field_ttls, has_member_ttls
 from shoal.cli.values.fingerprints import FOOTER_BYTES
@@ -16,6 +17,7 @@ _PORTABLE_TYPES = frozenset(
     {rdb.STRING, rdb.LIST, rdb.SET, rdb.HASH, rdb.SORTED_SET, rdb.SET_INTSET, rdb.MODULE}
 )
 """All servers since Redis 4.0 encode these alike, and without listpacks."""
+_PLAIN_HASHES = (rdb.HASH, rdb.HASH_ZIPLIST, rdb.HASH_LISTPACK)
 _PLAIN_ENCODINGS = {
     b"string": rdb.STRING,
     b"list": rdb.LIST,
@@ -57,6 +59,21 @@ def payload_of(type_name: bytes, words: Sequence[bytes]) -> bytes:
         length = len(words) // 2 if type_name == b"hash" else len(words)
         parts = [encode_length(length), *map(encode_string, words)]
     return seal_parts([bytes([_PLAIN_ENCODINGS[type_name]]), *parts])
+
+
+def fields_by_expiry(payload: bytes) -> dict[int, list[tuple[bytes, bytes]]]:
+    """Group a hash's fields and values by their expiries, where 0 means none. Any other payload has none."""
+    if not (has_field_ttls(payload) or payload[0] in _PLAIN_HASHES):
+        return {}
+    try:
+        value: Any = dump_payload.restore(payload)
+    except CommandError:
+        return {}
+    expiries = value.expiries.at if dump_payload.has_deadlines(value) else {}
+    groups: dict[int, list[tuple[bytes, bytes]]] = {}
+    for field, content in value.items():
+        groups.setdefault(expiries.get(field, 0), []).append((field, content))
+    return groups
 
 
 def _is_readable(payload: bytes, target: Format) -> bool:

@@ -32,6 +32,7 @@ from shoal.cli.transfer.comparison import Comparison
 from shoal.cli.transfer.conflicts import Conflicts, Replace
 from shoal.cli.transfer.copy_digests import copy_digest
 from shoal.cli.transfer.dataset import Batch, Dataset, Value
+from shoal.cli.transfer.formats import has_field_ttls
 from shoal.cli.transfer.journal import Entry, Journal
 from shoal.cli.transfer.key_writer import KeyWriter, find_copies, read_in_chunks
 from shoal.cli.transfer.lineage import Lineage
@@ -349,7 +350,9 @@ class ChangeFinder:
         ours = list(map(batch.payloads.__getitem__, copies))
         theirs = list(copies.values())
         digests = list(map(payload_digest, ours))
-        is_identical = ours == theirs and MAGIC not in b"".join(theirs)
+        is_identical = (
+            ours == theirs and MAGIC not in b"".join(theirs) and not any(map(has_field_ttls, theirs))
+        )
         self._changes.add_scanned(
             list(copies), digests, digests if is_identical else map(copy_digest, theirs)
         )

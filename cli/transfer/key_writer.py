@@ -267,7 +267,10 @@ async def find_copies(target: Dataset, entries: Sequence[Entry]) -> dict[bytes, 
         payloads, expiries = await target.call_each(keys, b"DUMP", b"PEXPIRETIME")
         if refused := [key for key in keys if isinstance(payloads[key], ReplyError)]:
             payloads |= await read_as_payloads(target, refused, inf)
-        found |= {key: _match_payload(dumped[key], payloads[key], expiry_of(expiries[key])) for key in keys}
+        await target.clock.synchronize(keys[0])
+        now_ms = target.clock.now_ms()
+        for key in keys:
+            found[key] = _match_payload(dumped[key], payloads[key], expiry_of(expiries[key]), now_ms)
     for entry in entries:
         if entry.key not in dumped:
             with suppress(ReplyError):  # the target forbids one of the commands
@@ -291,9 +294,9 @@ async def _read_copy(link: KeyClient, entry: Entry) -> Fingerprint | None:
     return _match_payload(entry, payload, expiry_of(expiry))
 
 
-def _match_payload(entry: Entry, payload: Reply, expiry_ms: int) -> Fingerprint | None:
+def _match_payload(entry: Entry, payload: Reply, expiry_ms: int, now_ms: int = 0) -> Fingerprint | None:
     if isinstance(payload, bytes) and any(
-        has_digest(payload, each) for each in _expected_digests(entry, expiry_ms)
+        has_digest(payload, each, now_ms) for each in _expected_digests(entry, expiry_ms)
     ):
         return Fingerprint(payload_digest(payload), expiry_ms)
     return None

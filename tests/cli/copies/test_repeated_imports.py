@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import sqlite3
 import tarfile
+import time
 from hashlib import sha256
 from pathlib import Path
 
@@ -149,6 +150,24 @@ def test_counting_a_hyperloglog_is_no_change(pair, elements):
     report = copy(source, target, "--prune").document
     assert (report["conflicts"], report["pruned_keys"]) == (["theirs"], 1)
     assert target.ask("PFCOUNT", "added") == source.ask("PFCOUNT", "added")
+
+
+def test_a_field_that_expires_is_no_change(pair):
+    source, target = pair
+    keys = ("changed", "gone", "same", "their field", "their deletion")
+    for key in keys:
+        source.ask("HSET", key, "lasting", 1, "short", 2, "long", 3)
+        source.ask("HEXPIRE", key, 9000, "FIELDS", 1, "long")
+        source.ask("HPEXPIRE", key, 1000, "FIELDS", 1, "short")
+    copy(source, target)
+    time.sleep(max(source.ask("HPTTL", keys[-1], "FIELDS", 1, "short")[0], 0) / 1000 + 0.05)
+    source.ask("HSET", "changed", "lasting", "new")
+    source.ask("DEL", "gone")
+    target.ask("HSET", "their field", "lasting", "theirs")
+    target.ask("HDEL", "their deletion", "long")
+    report = copy(source, target, "--prune").document
+    assert (report["conflicts"], report["pruned_keys"]) == (["their deletion", "their field"], 1)
+    assert target.ask("HGET", "changed", "lasting") == "new"
 
 
 # --- pruning -------------------------------------------------------------------------------------------
