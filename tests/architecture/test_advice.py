@@ -84,6 +84,10 @@ TESTED_BY = {
             "root_cause._prefer_restart",
         ],
     },
+    "cli/local/test_lost_folders.py": {
+        "test_a_shard_without_a_copy_waits_for_its_files_or_for_consent": ["root_cause.with_lost_files"],
+        "test_why_advises_to_resume_a_paused_node": ["root_cause.prefer_resume"],
+    },
     "cli/slots/test_hidden_keys.py": {
         "test_the_command_that_check_advises_names_stray_keys_and_changes_nothing": [
             "check._hidden_key_warnings"

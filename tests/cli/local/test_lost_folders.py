@@ -88,7 +88,7 @@ def test_a_shard_without_a_copy_waits_for_its_files_or_for_consent(local, tmp_pa
     assert why["command"].startswith("shoal up --ensure")
     assert "no running node has the keys" in local.fails("up", "--ensure")
     kept.rename(folder(local, 1))
-    local.succeeds("up", "--ensure")
+    assert shoal(*shlex.split(why["command"])[1:]).status == 0
     assert (roles(local), values(local)) == ("ppprrr", KEYS)
 
     local.succeeds("down")
@@ -232,6 +232,8 @@ def test_why_advises_to_resume_a_paused_node(local):
         )
         why = shoal("why", "cluster", local.address(0), "--json").document
         assert (why["command"], why["loses_data"]) == (f"shoal resume {local.port + 1}", False)
+        assert shoal(*shlex.split(why["command"])[1:], "--dir", local.directory).status == 0
+        eventually(lambda: shoal("why", "cluster", local.address(0)).status == 0, "the node is back")
     finally:
         local.on_node("resume", 1)
 
