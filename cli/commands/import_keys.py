@@ -18,7 +18,7 @@ from shoal.cli.compaction_rules import (
     printed_if_interrupted,
     read_compaction_rules,
 )
-from shoal.cli.console.output import Printer
+from shoal.cli.console.output import Printer, text_of
 from shoal.cli.console.wording import count
 from shoal.cli.errors import CliError, ReplyError
 from shoal.cli.function_libraries import copy_libraries
@@ -36,7 +36,7 @@ from shoal.cli.topology.liveness import require_readable_owners
 from shoal.cli.topology.reports import print_check
 from shoal.cli.topology.standalone import SingleConnection, StandaloneGroup
 from shoal.cli.transfer.arrivals import Arrivals, open_arrivals, print_result
-from shoal.cli.transfer.conflicts import Conflicts, Replace, open_conflicts
+from shoal.cli.transfer.conflicts import Conflicts, ConflictSummary, Replace, open_conflicts
 from shoal.cli.transfer.coverage import warn_of_no_key
 from shoal.cli.transfer.dataset import Dataset
 from shoal.cli.transfer.direct_import import NEEDED_COMMANDS, DirectImporter, may_evict, needs_migrate
@@ -365,6 +365,10 @@ async def _add_remaining(
     names_all = job.printer.as_json
     outcome.conflicts = conflicts.summary(names_all=names_all)
     outcome.spared = conflicts.summary(names_all=names_all, of_recreated=True)
+    outcome.recopied = ConflictSummary(
+        sum(journal.recopied_keys for journal in journals),
+        sorted(text_of(key) for journal in journals for key in journal.recopied),
+    )
     outcome.again = _advise_repetition(job, journals)
     for each, journal in () if job.copy else zip(job.transfers, journals, strict=True):
         await job.source.select(each.source)

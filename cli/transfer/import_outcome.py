@@ -15,7 +15,7 @@ from shoal.cli.transfer.conflicts import ConflictSummary
 from shoal.cli.transfer.orphans import Orphans
 from shoal.cli.transfer.payload_writer import Unsupported
 
-_RECREATED_NAMED = 3
+_KEYS_NAMED = 3
 _NONE = ConflictSummary(0, [])
 
 
@@ -32,6 +32,8 @@ class Outcome:
     """The recreated keys that were left out."""
     recreated: ConflictSummary = _NONE
     """Those in `spared`, and those that clients have created since this run deleted them."""
+    recopied: ConflictSummary = _NONE
+    """The keys that were sent again because their copies had gone, perhaps through a client's deletion."""
     left: int = 0
     """How many of the selected keys a move has left on the source."""
     again: str = "run this again"
@@ -56,6 +58,11 @@ class Outcome:
     def report(self, printer: Printer, source: str, target_kind: str) -> None:
         """Print what has not arrived, or has not left."""
         self.orphans.report(printer)
+        if self.recopied.total:
+            printer.warning(
+                f"Brought back {count(self.recopied.total, 'key')} that had gone from the target since an "
+                f"earlier import, such as {', '.join(self.recopied.names[:_KEYS_NAMED])}."
+            )
         self._report_conflicts(printer, target_kind)
         self.unsupported.report(printer)
         self.counts.report(printer, self.again)
@@ -81,7 +88,7 @@ class Outcome:
     def _report_recreated(self, printer: Printer, source: str) -> None:
         if self.recreated.total:
             show = printer.error if self.spared.total else printer.warning
-            examples = ", ".join(self.recreated.names[:_RECREATED_NAMED])
+            examples = ", ".join(self.recreated.names[:_KEYS_NAMED])
             show(
                 f"{source} keeps {count(self.recreated.total, 'key')} that clients created again after a "
                 f"move, such as {examples}. The target has the only copy of the moved value. Add the new "
@@ -93,6 +100,8 @@ class Outcome:
             "imported_keys": self.counts.held,
             "conflicts": [*self.conflicts.names, *self.spared.names],
             "recreated": self.recreated.names,
+            "recopied_keys": self.recopied.total,
+            "recopied": self.recopied.names,
             "written_meanwhile": self._written_meanwhile,
             **self.counts.fields(),
             **self.orphans.fields(),

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import marshal
 import sqlite3
+import time
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from itertools import compress, count, repeat
 from pathlib import Path
@@ -25,6 +26,7 @@ from shoal.cli.values.fingerprints import Fingerprint
 _ROWS_AT_ONCE = 900
 """Before version 3.32, SQLite takes at most 999 parameters."""
 _MARSHAL_VERSION = 4
+_KEYS_LISTED = 1000
 _SCHEMA = """
 PRAGMA page_size = 1024;
 PRAGMA secure_delete = OFF;
@@ -131,6 +133,10 @@ class Journal:
         self._unchanged_incarnations: set[str] = set()
         self.unchanged_keys = 0
         """How many keys those records have. This run has found each of them on the target, or written it."""
+        self.recopied_keys = 0
+        """How many copies of earlier runs had gone from the target before their expiry."""
+        self.recopied: list[bytes] = []
+        """The first of those keys."""
 
     @property
     def is_empty(self) -> bool:
@@ -199,6 +205,8 @@ class Journal:
     def _index_changed(self, position: int, record: Record, run: int, differs: Sequence[int]) -> None:
         changed, unchanged = record.split(list(compress(count(), differs)))
         self.unchanged_keys += len(unchanged.keys)
+        if run == self.run:  # the scan has created these keys
+            self._count_recopied(self._look_up(changed.keys).values())
         with self._database:
             self._index(changed, run)
             if unchanged.keys:
@@ -242,6 +250,18 @@ class Journal:
     def mark_missing(self, keys: Iterable[bytes]) -> None:
         """Note that these keys have gone from the source. Their entries stay, because their copies do."""
         self._change_rows(f"UPDATE copies SET missed_in_run = {self.run}", list(keys))
+
+    def note_absent(self, keys: Sequence[bytes]) -> None:
+        """Note that the target lacks these keys. Call this before they are written."""
+        if self.has_earlier_runs:
+            self._count_recopied(self.find(keys).values())
+
+    def _count_recopied(self, entries: Iterable[Entry]) -> None:
+        now_ms = time.time() * 1000
+        confirmed = [entry for entry in entries if entry.incarnation and entry.run < self.run]
+        keys = [entry.key for entry in confirmed if not 0 < entry.target.expiry_ms <= now_ms]
+        self.recopied_keys += len(keys)
+        self.recopied += keys[: _KEYS_LISTED - len(self.recopied)]
 
     def _change_rows(self, statement: str, keys: Sequence[bytes]) -> None:
         if keys:
@@ -294,6 +314,9 @@ class Journal:
         if keys:
             self._expect(keys)
             self._merge_log()
+        return self._look_up(keys)
+
+    def _look_up(self, keys: Sequence[bytes]) -> dict[bytes, Entry]:
         found: dict[bytes, Entry] = {}
         for start in range(0, len(keys), _ROWS_AT_ONCE):
             some = keys[start : start + _ROWS_AT_ONCE]

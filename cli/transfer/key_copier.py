@@ -130,6 +130,7 @@ class KeyCopier:
             else:
                 doubtful.append(value)
         self._journal.put(arrived)
+        self._note_absent([value.key for value in absent])
         # If the target refuses EXISTS, all keys seem absent.
         replace = self.replaces and moved.isdisjoint(value.key for value in absent)
         created = await self._writer.write_all(Batch.of(absent), replace=replace, is_created=True)
@@ -138,6 +139,10 @@ class KeyCopier:
         await self._writer.write_all(Batch.of(replaced), replace=True, is_created=False)
         trusted = await self._find_trusted(entries)
         await self._update(await self._adopt_equal(doubtful, trusted), trusted)
+
+    def _note_absent(self, keys: Sequence[bytes]) -> None:
+        if not self.replaces:  # which asks for the target's changes to be undone
+            self._journal.note_absent(keys)
 
     def _find_moved(self, keys: Sequence[bytes]) -> set[bytes]:
         """Return the keys that must not be overwritten, because the target has the only copy of a move."""
@@ -316,6 +321,7 @@ class KeyCopier:
         stage_value = partial(self._stager.stage, key)
         is_moved = bool(self._find_moved([key]))
         if not await self._find_present([key]):
+            self._note_absent([key])
             replace = self.replaces and not is_moved
             await self._writer.write_staged(await stage_value(), replace=replace, is_created=True)
             return

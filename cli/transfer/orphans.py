@@ -126,9 +126,7 @@ class Orphans:
         show = printer.error if self.prunes else printer.warning
         for obstacle, total in self._kept.items():
             ending = (
-                f"None is deleted, because {obstacle.value}."
-                if obstacle.value
-                else "Add --prune to delete them."
+                f"They stay, because {obstacle.value}." if obstacle.value else "Add --prune to delete them."
             )
             show(
                 f"The target keeps {count(total, 'key')} that the source has deleted or renamed since the "

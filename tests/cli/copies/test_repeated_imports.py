@@ -69,7 +69,7 @@ def test_changes_arrive_and_those_of_the_target_stay_conflicts(pair, monkeypatch
         target.ask("DEL", "lost")
         report = copy(source, target, *login).document
         assert (report["conflicts"], report["orphaned"]) == (["both", "target"], ["gone"])
-        assert report["imported_keys"] == source.ask("DBSIZE") - 2
+        assert (report["imported_keys"], report["recopied"]) == (source.ask("DBSIZE") - 2, ["lost"])
         differing = shoal("compare", source.address, target.address, "--json").document["differences"]
         assert [each["key"] for each in differing] == ["both", "gone", "target"]
     done = copy(source, target, *login, "--replace", "--prune")
@@ -89,6 +89,17 @@ def test_only_what_differs_is_sent_or_indexed(pair, journals):
     journal = sqlite3.connect(path)
     assert journal.execute("SELECT count(*) FROM copies").fetchone()[0] < 5  # two keys may share a bucket
     journal.close()
+
+
+def test_many_keys_that_the_target_has_deleted_come_back_with_a_warning(pair):
+    source, target = pair
+    fill(source, *range(400))
+    copy(source, target)
+    fill(source, *range(400, 500))
+    target.ask("DEL", *range(300))
+    done = shoal("import", target.address, "--from", source.address, "--copy")
+    assert (done.status, "Brought back 300 keys" in done.out) == (0, True)
+    assert copy(source, target).document["recopied_keys"] == 0
 
 
 def test_a_move_after_a_copy_takes_all_keys(pair):
