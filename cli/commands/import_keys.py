@@ -39,7 +39,14 @@ from shoal.cli.transfer.arrivals import Arrivals, open_arrivals, print_result
 from shoal.cli.transfer.conflicts import Conflicts, ConflictSummary, Replace, open_conflicts
 from shoal.cli.transfer.coverage import warn_of_no_key
 from shoal.cli.transfer.dataset import Dataset
-from shoal.cli.transfer.direct_import import NEEDED_COMMANDS, DirectImporter, may_evict, needs_migrate
+from shoal.cli.transfer.direct_import import (
+    NEEDED_COMMANDS,
+    DirectImporter,
+    MigrateFailedError,
+    allows_reading,
+    may_evict,
+    needs_migrate,
+)
 from shoal.cli.transfer.import_outcome import Outcome
 from shoal.cli.transfer.importer import TARGET_IS_FULL, Importer, Transfer
 from shoal.cli.transfer.journal import Journal
@@ -121,10 +128,7 @@ async def run_import(
         await _require_room(job, force=force)
         has_functions = await copy_libraries(reader, cluster, printer, replace=options.replace)
         indexes = await _copy_indexes(job, indexed, source_credentials)
-        if isinstance(origin, SingleConnection) and await needs_migrate(reader, cluster, copy=copy):
-            outcome = await _migrate_keys(job, origin.link)
-        else:
-            outcome = await _import_keys(job)
+        outcome = await _transfer_keys(job)
         sizes = await reader.count_keys()
     for each in transfers:
         sizes.pop(each.source, None)
@@ -261,6 +265,23 @@ async def _select(job: Job, transfer: Transfer) -> None:
             f"{job.source.cluster.seed} does not serve database {transfer.source}: {error}"
         ) from error
     await job.target.cluster.select(transfer.target)
+
+
+async def _transfer_keys(job: Job) -> Outcome:
+    """Use MIGRATE where it is needed. If it fails, a copy can still take the types that commands can read."""
+    origin = job.source.cluster
+    if not isinstance(origin, SingleConnection):
+        return await _import_keys(job)
+    if not await needs_migrate(job.source, job.target.cluster, copy=job.copy):
+        return await _import_keys(job)
+    try:
+        return await _migrate_keys(job, origin.link)
+    except CliError as problem:
+        has_failed = isinstance(problem.__cause__, MigrateFailedError)
+        if not (has_failed and job.copy and await job.source.on_any_primary(allows_reading)):
+            raise
+        job.printer.line(f"Copying values by their commands, because MIGRATE has failed: {problem}")
+    return await _import_keys(job)
 
 
 async def _import_keys(job: Job) -> Outcome:

@@ -37,6 +37,10 @@ _ROUTE_TIMEOUT_MS = 2000
 """A source that has no route to the target serves nobody for this long."""
 
 
+class MigrateFailedError(CliError):
+    """The first key has not arrived at a primary, for lack of a route or of a common format."""
+
+
 async def needs_migrate(source: Router, cluster: Cluster, *, copy: bool) -> bool:
     """Whether only MIGRATE can do the import. The commands are tried on a key that does not exist.
 
@@ -60,6 +64,12 @@ async def _needs_migrate(source: Client, cluster: Cluster, *, copy: bool) -> boo
     can_delete = await _allows(source, ("UNLINK", key)) or await _allows(source, ("DEL", key))
     can_confirm = await _allows(cluster.connection(cluster.view.primaries[0].id), ("EXISTS", key))
     return not (can_compare and can_delete and can_confirm)
+
+
+async def allows_reading(source: Client) -> bool:
+    """Whether the tool may read values with their types' commands."""
+    key = b"shoal-import:" + secrets.token_hex(8).encode()
+    return await _allows(source, ("PTTL", key), ("TYPE", key), ("GET", key))
 
 
 async def _allows(link: Client, *commands: Command) -> bool:
@@ -169,10 +179,10 @@ class DirectImporter:
         if reply == b"NOKEY":
             return False
         is_unanswered = isinstance(reply, ReplyError) and reply.code == "IOERR"
-        if not (is_busykey(reply) or is_unanswered):
-            self._check(reply)
+        if isinstance(reply, ReplyError) and not (is_busykey(reply) or is_unanswered):
+            raise MigrateFailedError(f"{self._source.address} replied with error: {reply}")
         if before is not None and before == await _restore_statistics(node):
-            raise CliError(
+            raise MigrateFailedError(
                 f"{self._source.address} does not reach the target at {address}; "
                 f"for the tool to carry the keys, allow {NEEDED_COMMANDS}"
             )

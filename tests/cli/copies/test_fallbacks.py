@@ -147,6 +147,17 @@ def test_a_delivery_just_before_the_deletion_of_a_stream_is_not_lost(servers):
     assert len(target.ask("XPENDING", "stream", "g", "-", "+", 9, "late")) == 1
 
 
+def test_a_copy_without_dump_goes_on_if_the_target_refuses_what_migrate_sends(servers):
+    source, target = servers
+    write(source, OLD)
+    source.ask("ACL", "SETUSER", "reader", "reset", "on", ">secret", "~*", "+@all", "-dump")
+    target.ask("ACL", "SETUSER", "writer", "reset", "on", ">secret", "~*", "+@all", "-restore")
+    urls = (f"redis://writer:secret@{target.address}", "--from", f"redis://reader:secret@{source.address}")
+    done = shoal("import", *urls, "--copy")
+    assert (done.status, "MIGRATE has failed" in done.out) == (0, True)
+    succeeds("compare", source.address, target.address)
+
+
 def test_a_user_who_may_only_read_needs_neither_dump_nor_a_transaction(servers):
     source, target = servers
     write(source, OLD | {"fields": VALUES["fields"]})
