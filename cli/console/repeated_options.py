@@ -24,7 +24,7 @@ _SETTINGS = frozenset({
 """The options whose last value counts. They say how a command works, not what it works on."""
 _EXCEPTIONS = {
     "up": {"--host", "--port", "--dir"},
-    "run": {"--port"},
+    "run": {"--port", "--password"},
     "dashboard": {"--host", "--port"},
     "fault": {"--key"},
 }

@@ -68,6 +68,7 @@ def test_a_second_thing_to_act_on_is_refused(line, capsys):
     [
         ("reshard 7000 --timeout 5 --cluster-timeout 9", "timeout", 9),
         ("check 7000 -a preset --pass mine", "password", "mine"),
+        ("run -a preset --password mine -- true", "password", "mine"),
         ("up --port 7000 -p 8000", "port", 8000),
         ("reshard 7000 --to a --to a", "to", "a"),
         ("cli -n 1 -n 2 --pattern a --pattern b", "database", 2),
