@@ -56,14 +56,15 @@ NEW_SEEDS = 120
 BY_FILE = ("--dist", "loadfile", "--no-loadscope-reorder", "--max-worker-restart=0")
 """By default xdist ends with the files that have the fewest tests, which may be slow.
 It would also retry a test that has ended its worker."""
-WAITING = tuple(
-    f"tests/{name}" for name in ("cli", "clients", "embedded", "observing", "processes", "torture")
-)
-"""These mostly wait for real nodes. The others compute in the gaps."""
+NODES_AND_TOOL = ("tests/cli", "tests/processes")
+CLIENTS = ("tests/clients", "tests/embedded", "tests/observing", "tests/torture")
+"""These and the former mostly wait for real nodes. The others compute in the gaps."""
 WAITING_WORKERS = min((os.cpu_count() or 1) + 1, 5)
 """Nodes and their clients use CPU time for as long as they run. So tests that delay each other cost more."""
 ARCHITECTURE = "tests/architecture"
 SCENARIOS = "tests/sim"
+LAYOUTS = "tests/sim/layout_runs"
+"""The scenarios of self-managing clusters, which cost half as much as all others together."""
 SAME_IN_PURE_PYTHON = (
     "tests/differential/test_bad_input.py",
     "tests/differential/test_command_keys.py",
@@ -168,17 +169,19 @@ def quick_stages(pytest: Sequence[str]) -> Stages:
 def remaining_stages(pytest: Sequence[str]) -> Stages:
     """What the long run adds.
 
-    `architecture`, `processes`, `scenarios` and `slow` have each test that is not quick, once. `architecture`
-    also has the quick tests of its folder, so that CI can check all rules before it starts anything long.
+    The first six have each test that is not quick, once. `architecture` also has the quick tests of its
+    folder, so that CI can check all rules before it starts anything long.
     """
     rest = (*pytest, *BY_FILE, "--durations=10", "-m", selection.REST)
-    in_other_stages = [f"--ignore={path}" for path in (ARCHITECTURE, SCENARIOS, *WAITING)]
+    in_other_stages = [f"--ignore={path}" for path in (ARCHITECTURE, SCENARIOS, *NODES_AND_TOOL, *CLIENTS)]
     first_new = first_new_seed(ROOT)
     stages = {
         "architecture": Stage((*pytest, *BY_FILE, "--durations=10", "-n", "2", ARCHITECTURE)),
-        "processes": Stage((*rest, "-n", str(WAITING_WORKERS), *WAITING)),
+        "processes": Stage((*rest, "-n", str(WAITING_WORKERS), *NODES_AND_TOOL)),
+        "clients": Stage((*rest, "-n", str(WAITING_WORKERS), *CLIENTS)),
         "slow": Stage((*rest, "-n", "2", *in_other_stages), lane=Lane.BACKGROUND),
-        "scenarios": Stage((*rest, "-n", "2", SCENARIOS), HUGE_PAGES, Lane.BACKGROUND),
+        "scenarios": Stage((*rest, "-n", "2", SCENARIOS, f"--ignore={LAYOUTS}"), HUGE_PAGES, Lane.BACKGROUND),
+        "layouts": Stage((*rest, "-n", "2", LAYOUTS), HUGE_PAGES, Lane.BACKGROUND),
         "new-seeds": _simulator(first_new, NEW_SEEDS, "--mix"),
         "more-new-seeds": _simulator(first_new + NEW_SEEDS, NEW_SEEDS, "--mix"),
         "more-seeds": _simulator(SEEDS, MORE_SEEDS),

@@ -17,8 +17,9 @@ jobs:
         stages:
           - lint architecture tests readme
           - processes
-          - scenarios
-          - slow seeds
+          - scenarios seeds
+          - clients
+          - layouts slow
           - more-seeds
           - pure plain-mode without-linux
           - lowest newest

@@ -59,7 +59,8 @@ def selected_by(stage):
 def test_each_test_is_either_in_the_quick_run_or_in_the_rest():
     quick = selected_by("pytest")
     architecture = set(selected_by("architecture")) - set(quick)
-    rest = [*architecture, *selected_by("processes"), *selected_by("scenarios"), *selected_by("slow")]
+    stages = ("processes", "clients", "scenarios", "layouts", "slow")
+    rest = [*architecture, *(test for stage in stages for test in selected_by(stage))]
     assert quick and rest and sorted(quick + rest) == collected(*PYTEST, "tests")
 
 
