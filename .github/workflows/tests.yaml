@@ -60,7 +60,8 @@ jobs:
         with:
           python-version: ${{ matrix.python }}
       - run: pip install -e '.[all]' -c constraints.txt
-      - run: python -m tests lint
+      - if: ${{ matrix.python != '3.15' }} # mypy needs usearch, which is not installed there
+        run: python -m tests lint
       - run: env -u CI python -m tests only architecture
       # With CI set, a test that lacks a server or a program would fail instead of being skipped.
       - id: quick
