@@ -146,6 +146,8 @@ def test_a_primary_tells_its_replica_of_the_new_owner_although_its_own_epoch_is_
     cluster.network.refuse({(replica.host, source.host, None)})  # so that the source connects first
     replica.start()
     cluster.run(1000)
+    primary = replica.view.myself.primary
+    assert primary.config_epoch > owner.view.myself.config_epoch and not primary.connected
     cluster.network.stop_refusing({(replica.host, source.host, None)})
     for node in (informed, *voters):
         node.start()
