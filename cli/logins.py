@@ -25,7 +25,7 @@ def url_of(options: Namespace) -> Seeds:
 
 
 def choose_login(options: Namespace) -> Login:
-    """Return the login for the command's own server, and name what its URL asks for in vain."""
+    """Return the login for the command's own server, and name the parts of its URL that are ignored."""
     url = url_of(options)
     password = ask_password("") if options.askpass else options.password
     ignored = url.parameters.ignored

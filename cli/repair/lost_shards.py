@@ -31,8 +31,8 @@ def nodes_without_shard(existing: ExistingCluster, shards: Shards) -> list[LiveN
     operator, and keeps it.
     """
     owners = existing.owner_ids
-    homeless = {node_id for shard in shards if owners.isdisjoint(shard) for node_id in shard}
-    pairs = [(node, lost) for node, lost in existing.replacements if lost.id in homeless]
+    without_slots = {node_id for shard in shards if owners.isdisjoint(shard) for node_id in shard}
+    pairs = [(node, lost) for node, lost in existing.replacements if lost.id in without_slots]
     former_primaries = {node.id for node, lost in pairs if lost.is_primary}
 
     def is_unassigned_or_as_before(node: LiveNode) -> bool:
