@@ -70,6 +70,9 @@ class Ending:
                 if not is_in_sync(node, by_id[view.myself.primary.id]):
                     yield f"{node} does not follow its primary"
                 continue
+            needs_replica = view.myself.slot_count and self._cluster.options.is_durable
+            if needs_replica and not self._cluster.replicas_of(node):  # it notices that only later
+                yield f"{node} has no replica"
             if view.myself.slot_count and node.server.gates.durability_problem:
                 yield f"{node} refuses writes: {node.server.gates.durability_problem}"
             yield from (f"slot {slot} is open on {node}" for slot in (*view.migrating, *view.importing))

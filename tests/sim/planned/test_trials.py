@@ -8,6 +8,7 @@ import pytest
 
 from tests.sim.bugs import bugs_of
 from tests.sim.planned.coverage import PAIRS, SEEDS_FOR_ALL_PAIRS, report_coverage
+from tests.sim.planned.ending import Ending
 from tests.sim.planned.stalls import StalledTrial
 from tests.sim.planned.trial import Trial
 from tests.sim.runs import Settings, is_found
@@ -25,6 +26,17 @@ def test_planned_operations_lose_nothing_in_durable_mode(seed):
 
 def test_planned_operations_lose_nothing_on_slow_machines():
     StalledTrial(21).run()
+
+
+def test_the_operator_does_not_finish_while_a_durable_shard_has_no_replica():
+    trial = Trial(0, is_durable=True)
+    cluster = trial.cluster
+    cluster.form()
+    primary = next(node for node in cluster.primaries if node.view.myself.slot_count)
+    cluster.run_until(lambda: not primary.server.gates.durability_problem, "it accepts writes")
+    cluster.removed += cluster.replicas_of(primary)
+    ending = Ending(cluster, trial._operator, trial._terminal, trial._workload)
+    assert f"{primary} has no replica" in ending._problems()
 
 
 @pytest.mark.parametrize("bug", bugs_of("planned"))
