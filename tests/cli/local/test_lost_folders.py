@@ -17,7 +17,7 @@ from shoal.cli.local.unsaved import is_responsive
 from tests.cli.conftest import HOST, SERVERS, ask, eventually, shoal
 from tests.cli.local.local_clusters import Bench, files_in, read_document
 from tests.cli.local.local_clusters import local as local
-from tests.patience import DEADLINE_SECONDS
+from tests.patience import DEADLINE_SECONDS, attempts
 from tests.ports import free_ports
 
 pytestmark = pytest.mark.processes
@@ -58,7 +58,7 @@ def test_up_replaces_most_primaries_and_keeps_keys_and_password(local, program, 
     monkeypatch.setattr(local, "run", partial(Bench.run, local))  # in a process, which can start Redis
     fill_and_stop(local, password="secret")
     for index in (0, 1, 5):
-        shutil.rmtree(folder(local, index))
+        delete(folder(local, index))
     folder(local, 1).mkdir()
     started = local.succeeds("up", "--detach", "-a", "secret")
     assert f"Node {local.port + 3} takes over from {local.port}." in started
@@ -72,7 +72,7 @@ def test_up_replaces_most_primaries_and_keeps_keys_and_password(local, program, 
 def test_the_last_copy_of_three_is_enough(local, kind):
     fill_and_stop(local, "--primaries", 1, kind)
     for index in (0, 1):
-        shutil.rmtree(folder(local, index))
+        delete(folder(local, index))
     local.succeeds("up", "--ensure")
     assert (roles(local), values(local)) == ("rrp", KEYS)
 
@@ -80,7 +80,7 @@ def test_the_last_copy_of_three_is_enough(local, kind):
 def test_a_shard_without_a_copy_waits_for_its_files_or_for_consent(local, tmp_path):
     fill_and_stop(local)
     kept = folder(local, 1).rename(tmp_path / "kept")
-    shutil.rmtree(folder(local, 4))
+    delete(folder(local, 4))
     refusal = local.run("up", "--detach")
     assert "The nodes keep running" in refusal.err and "shoal restart" not in refusal.out + refusal.err
     why = shoal("why", "cluster", local.address(0), "--json").document
@@ -93,9 +93,18 @@ def test_a_shard_without_a_copy_waits_for_its_files_or_for_consent(local, tmp_pa
 
     local.succeeds("down")
     for index in (1, 4):
-        shutil.rmtree(folder(local, index))
+        delete(folder(local, index))
     accept_loss(local.run("up", "--detach"))
     assert (roles(local), values(local)) == ("ppprrr", ("b", None, "a"))
+
+
+def delete(path):
+    """Delete a folder, although a running node may create a file there meanwhile."""
+    for _ in attempts():
+        shutil.rmtree(path, ignore_errors=True)
+        if not path.exists():
+            return
+    raise AssertionError(f"{path} is still there")
 
 
 def accept_loss(refusal):
@@ -122,12 +131,12 @@ def test_a_replica_that_lacks_writes_takes_over_only_with_consent(local, tmp_pat
     with redis.RedisCluster(HOST, local.port) as client:
         client.set("c", "newest")
     local.succeeds("down")
-    shutil.rmtree(folder(local, 1))
+    delete(folder(local, 1))
     accept_loss(local.run("up", "--detach"))
     assert (roles(local), values(local)) == ("prprpr", ("b", "newer", "a"))
 
     local.succeeds("down")
-    shutil.rmtree(folder(local, 1))
+    delete(folder(local, 1))
     kept.rename(folder(local, 1))
     assert "Move it away" in str(local.run("up", "--detach", "--json").document["warnings"])
 
@@ -137,7 +146,7 @@ def test_restart_replaces_a_node_and_finishes_an_interrupted_replacement(local, 
         raise CliError("interrupted")
 
     fill_and_stop(local, *ONE_SHARD)
-    shutil.rmtree(folder(local, 0))
+    delete(folder(local, 0))
     assert "all other nodes must run" in local.on_node("restart", 0).err
     assert local.on_node("restart", 1).status == 0
     with monkeypatch.context() as patch:
@@ -151,7 +160,7 @@ def test_restart_replaces_a_node_and_finishes_an_interrupted_replacement(local, 
 
 def test_a_cluster_with_a_lost_node_moves_to_other_ports(local):
     fill_and_stop(local, *ONE_SHARD)
-    shutil.rmtree(folder(local, 0))
+    delete(folder(local, 0))
     local.port = free_ports(2)[0]
     local.succeeds("up", "--detach")
     assert (roles(local), values(local)) == ("rp", KEYS)
@@ -166,13 +175,13 @@ def test_data_without_an_identity_is_not_overwritten(local):
 
     local.succeeds("down")
     for index in (0, 1):
-        shutil.rmtree(folder(local, index))
+        delete(folder(local, index))
     assert "the files of all nodes are gone" in local.fails("up", "--detach")
 
 
 def test_restart_keeps_the_only_copy_in_memory(local):
     local.succeeds("up", "--detach", "--primaries", 1, "--replicas", 0)
-    shutil.rmtree(folder(local, 0))
+    delete(folder(local, 0))
     assert "shoal backup" in local.on_node("restart").err
     assert local.ask("PING")
 
@@ -180,11 +189,11 @@ def test_restart_keeps_the_only_copy_in_memory(local):
 def test_restart_keeps_a_node_without_a_folder_until_a_peer_can_save_its_keys(local):
     local.succeeds("up", "--detach", *ONE_SHARD)
     assert local.on_node("stop", 1).status == 0
-    shutil.rmtree(folder(local, 0))
+    delete(folder(local, 0))
     assert "shoal up --ensure" in local.on_node("restart", 0).err
     assert local.ask("PING")
     assert local.on_node("restart", 1).status == 0
-    shutil.rmtree(folder(local, 1))
+    delete(folder(local, 1))
     assert "shoal backup" in local.on_node("restart", 0).err
     assert local.ask("PING")
 
@@ -214,7 +223,7 @@ def test_in_the_foreground_it_leaves_the_lock_to_the_remedies_and_ends_with_1(lo
     with local.start_in_foreground() as process:
         try:
             assert not read_document(process)["ok"]
-            shutil.rmtree(folder(local, 1))
+            delete(folder(local, 1))
             local.succeeds("up", "--ensure")
             assert ask(local.address(1), "DBSIZE") == len(KEYS)
         finally:
