@@ -57,8 +57,9 @@ BY_FILE = ("--dist", "loadfile", "--no-loadscope-reorder", "--max-worker-restart
 """By default xdist ends with the files that have the fewest tests, which may be slow.
 It would also retry a test that has ended its worker."""
 NODES_AND_TOOL = ("tests/cli", "tests/processes")
-CLIENTS = ("tests/clients", "tests/embedded", "tests/observing", "tests/torture")
-"""These and the former mostly wait for real nodes. The others compute in the gaps."""
+LOCAL_SERVERS = "tests/cli/local"
+CLIENTS = (LOCAL_SERVERS, "tests/clients", "tests/embedded", "tests/observing", "tests/torture")
+"""All these mostly wait for real nodes. The others compute in the gaps."""
 WAITING_WORKERS = min((os.cpu_count() or 1) + 1, 5)
 """Nodes and their clients use CPU time for as long as they run. So tests that delay each other cost more."""
 ARCHITECTURE = "tests/architecture"
@@ -177,7 +178,7 @@ def remaining_stages(pytest: Sequence[str]) -> Stages:
     first_new = first_new_seed(ROOT)
     stages = {
         "architecture": Stage((*pytest, *BY_FILE, "--durations=10", "-n", "2", ARCHITECTURE)),
-        "processes": Stage((*rest, "-n", str(WAITING_WORKERS), *NODES_AND_TOOL)),
+        "processes": Stage((*rest, "-n", str(WAITING_WORKERS), *NODES_AND_TOOL, f"--ignore={LOCAL_SERVERS}")),
         "clients": Stage((*rest, "-n", str(WAITING_WORKERS), *CLIENTS)),
         "slow": Stage((*rest, "-n", "2", *in_other_stages), lane=Lane.BACKGROUND),
         "scenarios": Stage((*rest, "-n", "2", SCENARIOS, f"--ignore={LAYOUTS}"), HUGE_PAGES, Lane.BACKGROUND),
