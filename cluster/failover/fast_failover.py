@@ -18,6 +18,9 @@ The rule:
   The voters pass that on to a replica that was cut off, ahead of the reports that it needs.
 - A primary in a crash loop is back before each timeout, but serves nobody. Once the loop has lasted a node
   timeout, it has had its chance to restart, and a replica takes over at its next exit.
+- A winner takes over its predecessor's vote. So if an idle cluster is stopped node by node, the majority
+  would move to the replicas, and the former primaries could not start without them. The primary whose stop
+  would move it gets the whole node timeout, unless an earlier successor is asked to write.
 - A proxy can refuse for a node that runs on. That node has lost its links too, and stops serving (see
   cluster_state.py).
 Why it ends: the node timeout runs all the while, and then the rules of failure_detection.py apply.
@@ -142,4 +145,26 @@ def _can_replace(context: FailoverContext, primary: Node) -> bool:
         and context.may_take_over_early
         and election.can_start(context)
         and (election.knows_final_offsets(context) or has_waited)
+        and not _is_cluster_stopping(context, primary)
     )
+
+
+def _is_cluster_stopping(context: Context, primary: Node) -> bool:
+    """Whether half of the shards, ours among them, have just lost a primary and have had no write since.
+
+    Redis would elect nobody now, because it would have replaced none of these primaries yet.
+    """
+    view = context.view
+    if context.settings.fast_failover != "auto" or not view.voters.is_primaries:
+        return False
+    assert primary.connection.refused_ms is not None, "it has exited"
+    since_ms = primary.connection.refused_ms - context.settings.node_timeout_ms
+    exited = {
+        node.shard_id for node in view.others() if node.is_primary and _has_exited_since(node, since_ms)
+    }
+    idle = {shard for shard, record in view.records.items() if record.is_closed and shard in exited}
+    return primary.shard_id in idle and not view.is_majority_where(lambda voter: voter.shard_id not in idle)
+
+
+def _has_exited_since(node: Node, since_ms: int) -> bool:
+    return node.connection.refused_ms is not None and node.connection.refused_ms > since_ms

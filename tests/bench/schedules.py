@@ -155,12 +155,13 @@ def empty_restart_beside_a_hung_replica(cluster: Cluster) -> None:
 
 
 def only_the_primaries_return(cluster: Cluster) -> None:
-    """An idle cluster stops cleanly, the primaries first and a second apart. Only they start again."""
+    """A cluster stops cleanly under writes, the primaries first and a second apart. Only they start again."""
     cluster.write_and_replicate()
     primaries, replicas = cluster.nodes[:3], cluster.nodes[3:]
     for node in primaries:
         node.stop()
         time.sleep(GAP_SECONDS)
+        accepts_write(cluster.replica)  # only after a fast failover
     for node in replicas:
         node.stop()
     start(primaries)
