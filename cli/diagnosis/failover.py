@@ -148,7 +148,7 @@ def _why_not_promoted(poll: ClusterPoll, primary: Member, replica: Member, repor
     outdated = [refusal.text for refusal in refusals if Tag.OUTDATED in refusal.tags]
     advice = f"Bring {primary} back."
     last_resort: LastResort | None = LastResort(
-        f"Only if it cannot return, promote {replica}. This loses the writes that the replica has missed",
+        f"Only if it cannot return, promote {replica}. This loses any writes that the replica has missed",
         shell_command("failover", poll.topology.seed, replica, "--force"),
         gives_up=[primary.id],
     )

@@ -193,15 +193,26 @@ def _node_down(poll: ClusterPoll, member: Member) -> Finding:
             _symptom(member),
             f"It has not answered on the cluster bus for {duration(silence)}" if silence > 0 else "",
             f"It is marked as failing by {listing(flagged)}" if flagged else "",
-            "A failover can start only after cluster-node-timeout"
-            if peers and member.slots and not flagged
-            else "",
+            _time_until_failover(poll, member),
         ],
         advice,
         [member.id],
         can_stop_cluster=bool(member.slots),
         last_resort=_go_on_without(poll, member),
     )
+
+
+def _time_until_failover(poll: ClusterPoll, member: Member) -> str:
+    """Say when the node timeout of a primary with a replica ends, unless it has been marked FAIL."""
+    peers = poll.peers_of(member).values()
+    if not (peers and member.slots and poll.replicas_of(member)):
+        return ""
+    if any(peer.has_flagged(member.id, ["fail"]) for peer in peers):
+        return ""
+    seconds = min(peer.node_timeout - peer.ping_wait_seconds(member.id) for peer in peers)
+    if seconds <= 0:
+        return ""
+    return f"A failover can start only after cluster-node-timeout, which ends in {duration(seconds)}"
 
 
 def _with_replacement(poll: ClusterPoll, lost: Member, finding: Finding) -> Finding:

@@ -132,7 +132,7 @@ CONDITIONS = (
     Condition("replica-empty", Stops.BACKGROUND, messages.replica_empty, _START_SHARD),
     Condition(
         "replica-too-old", Stops.BACKGROUND, messages.replica_too_old,
-        "Start its primary. Or send it CLUSTER FAILOVER FORCE, which loses the writes that it has missed."),
+        "Start its primary. Or send it CLUSTER FAILOVER FORCE, which loses any writes that it has missed."),
     Condition(
         "stray-keys", Stops.BACKGROUND, messages.stray_keys,
         "Check that the owners of those slots have the data. Then delete these copies with TRIMSLOTS.",

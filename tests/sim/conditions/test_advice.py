@@ -12,7 +12,7 @@ from shoal.cluster.settings import Layout
 from shoal.cluster.slots import key_slot
 from tests.sim.conditions.asking import explain, run_line, run_remedy, why
 from tests.sim.conditions.clusters import filled
-from tests.sim.durable.durable_shard import KEY, cut_replication, send, shut_down
+from tests.sim.durable.durable_shard import EVERYSEC, KEY, SNAPSHOTS, cut_replication, send, shut_down
 from tests.sim.failover.unfit_primary import start
 from tests.sim.migration import move
 from tests.sim.nodes.cluster import Cluster, tag_of
@@ -131,6 +131,21 @@ def test_a_node_is_given_up_only_after_the_cluster_has_timed_it_out(victim):
         assert run_line(cluster, f"{problem['command']} --yes") == 0
     assert run_remedy(cluster, None) == 0
     assert_cured(cluster)
+
+
+@pytest.mark.parametrize("files", [SNAPSHOTS, EVERYSEC], ids=["second stop", "aof"])
+def test_why_gives_the_time_until_a_stopped_primary_is_replaced(files):
+    cluster = Cluster(1, (1, 1, 1), cluster_node_timeout=10_000, **files)
+    (first, _), (second, replica), _ = cluster.shards
+    if files is SNAPSHOTS:
+        shut_down(cluster, first)
+        cluster.run(200)
+    shut_down(cluster, second)
+    cluster.run(4000)
+    seconds = int(re.search(r"which ends in (\d+) seconds", str(why(cluster, replica)["node-down"]))[1])
+    assert 4 <= seconds <= 6, "the tool takes some time too"
+    cluster.run(1000 * (seconds + 1))
+    assert replica.server.is_primary
 
 
 def test_a_takeover_saves_the_keys_of_a_primary_that_has_lost_its_disk_and_the_quorum():

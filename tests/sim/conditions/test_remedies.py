@@ -396,7 +396,7 @@ def primary_that_dies_before_the_first_sync():
     assert run_remedy(cluster, node) == 0
 
 
-@provokes("replica-too-old", advice="loses the writes")
+@provokes("replica-too-old", advice="loses any writes")
 def replica_that_was_cut_off_for_long():
     cluster, primary, node = start(1, cluster_replica_validity_factor=1, repl_ping_replica_period=1)
     cluster.ask(node, "CONFIG", "SET", "masteruser", "nobody", "masterauth", "wrong")
