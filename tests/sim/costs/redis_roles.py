@@ -6,7 +6,8 @@ too: it has been away for a node timeout, while its successor and a majority run
 Redis's roles are Shoal's.
 
 A replica would be elected if it has been in sync with the primary since its own start, and within the limit
-of `cluster-replica-validity-factor`. A factor of 0 lifts both conditions.
+of `cluster-replica-validity-factor`. A factor of 0 lifts both conditions. Nobody elects a replica that all
+other nodes have forgotten, as after an interrupted `shoal del-node`.
 """
 
 from __future__ import annotations
@@ -103,6 +104,8 @@ class RedisRoles:
         if primary is None or config.cluster_replica_no_failover:
             return False
         if primary.id != owner.id or primary.slot_bits != owner.view.myself.slot_bits:
+            return False
+        if not any(node.id in other.view.nodes for other in self._seen_ms if other is not node):
             return False
         if not config.cluster_replica_validity_factor:
             return True

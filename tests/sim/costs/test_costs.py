@@ -123,6 +123,18 @@ def test_a_wait_that_redis_has_too_is_not_needless():
     assert not cluster.counts[WAITS]
 
 
+def test_a_wait_beside_a_replica_that_all_have_forgotten_is_not_needless():
+    cluster, primary, replica = start(SNAPSHOTS, cluster_fast_failover="no")
+    for node in cluster.nodes:
+        if node is not replica:
+            assert cluster.ask(node, "CLUSTER", "FORGET", replica.id) == "OK"
+    cluster.run(200)
+    cluster.stop([primary])
+    cluster.run(3 * LONG_MS)
+    assert not replica.server.is_primary
+    assert not cluster.counts[WAITS]
+
+
 def test_a_full_sync_that_discards_a_write_is_not_needless():
     cluster, primary, replica = start(SNAPSHOTS, shutdown_timeout=0)
     write_alone_and_stop(cluster, primary, replica)
