@@ -290,14 +290,14 @@ class World(Cluster):
         def list_steps() -> list[str]:
             first = len(self.log)
             self.run(QUIET_MS + self.options.node_timeout_ms)
-            return [line for line in self.log[first:] if "For the layout, " in line]
+            return self.steps(first)
 
         if self.options.layout and self._may_take_another_step():
             self.converge(list_steps)
         sent, lines, self.network.max_delay_ms = [], len(self.log), 3
         self.network.on_send = lambda socket, item: isinstance(item, bytes) and sent.append(item)
         self.converge(list_activities)
-        if steps := [line for line in self.log[lines:] if "For the layout, " in line]:
+        if steps := self.steps(lines):
             raise Violation(f"a step in a quiet cluster: {steps[0]}")
         if self.options.layout:
             self.run_until(
@@ -309,7 +309,7 @@ class World(Cluster):
         if any(len(node.view.myself.replicas) > layout_of(node).replicas for node in self.alive):
             return True
         since_ms = self.scheduler.now - QUIET_MS - self.options.node_timeout_ms
-        return any(int(line.split()[0]) > since_ms for line in self.log if "For the layout, " in line)
+        return any(int(line.split()[0]) > since_ms for line in self.steps())
 
     def _fill(self, full_nodes: FullNodes) -> None:
         for primary in self.nodes:

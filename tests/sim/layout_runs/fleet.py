@@ -114,10 +114,6 @@ class Fleet(Cluster):
     def set_layout(self, layout: Layout) -> None:
         self.ask(self.alive[0], "CONFIG", "SET", "cluster-layout", str(layout))
 
-    def steps(self) -> list[str]:
-        """The log's lines about steps that were taken."""
-        return [line for line in self.log if "For the layout, " in line]
-
     def slot_counts(self) -> list[int]:
         return sorted(node.view.myself.slot_count for node in self.alive if node.view.myself.owns_slots)
 

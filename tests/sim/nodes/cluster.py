@@ -99,6 +99,10 @@ class Cluster:
                 process.later(self.network.delay_ms(), partial(driver.cluster_event, answer))
         process.later(LOOKUP_EVERY_MS, partial(self._look_up, node, process))
 
+    def steps(self, first_line: int = 0) -> list[str]:
+        """Return the log's lines about the steps that the layout has taken."""
+        return [line for line in self.log[first_line:] if "For the layout, " in line]
+
     # --- running -----------------------------------------------------------------------------------
 
     def run(self, duration_ms: int) -> None:
