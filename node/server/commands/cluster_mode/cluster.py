@@ -158,7 +158,10 @@ def cluster_nodes(session: ServerSession) -> Reply:
 
 
 def cluster_peers(session: ServerSession) -> Reply:
-    """CLUSTER PEERS: like CLUSTER NODES, with the addresses that the nodes use among themselves."""
+    """CLUSTER PEERS: like CLUSTER NODES, with the addresses that the nodes use among themselves.
+
+    So it has TLS ports only with `tls-cluster yes`.
+    """
     return _report(session, _nodes_text, Addressing(tls=session.server.config.tls_cluster))
 
 
