@@ -84,7 +84,7 @@ class Up(Command):
             "-d", "--detach", action="store_true", help="return when the cluster is ready, leave it running"
         )
         parser.add_argument(
-            "--ensure", action="store_true", help="like --detach, but start only the nodes that are down"
+            "--ensure", action="store_true", help="like --detach, but only start or resume nodes that need it"
         )
         parser.add_argument(
             "--server",
