@@ -19,7 +19,7 @@ from shoal.cli.network.replies import Reply
 from shoal.cli.tasks import for_each
 from shoal.cli.topology.discovery import Cluster, expect_list
 from shoal.cli.topology.info_fields import parse_info
-from shoal.cli.topology.views import LiveNode, NodeEntry, parse_slot_ranges
+from shoal.cli.topology.views import LiveNode, NodeEntry, Topology, parse_slot_ranges
 from shoal.support.error_codes import ErrorCode, parse_code
 from shoal.support.error_texts import code_of_migration_failure
 
@@ -124,7 +124,14 @@ async def running_migrations(cluster: Cluster) -> list[Migration]:
     running = sorted(
         (each for found in lists for each in found if each.is_running), key=lambda each: each.message
     )
-    return list({each.name: each for each in running}.values())
+    return list({each.name: each for each in running if not _only_awaits_source(cluster.view, each)}.values())
+
+
+def _only_awaits_source(view: Topology, migration: Migration) -> bool:
+    """Whether the target has the slots, and lists the migration only until its absent source knows that."""
+    slots_by_node = {node.id: node.entry.slot_bits for node in view.nodes}
+    has_moved = not migration.slots & ~slots_by_node.get(migration.target, 0)
+    return has_moved and migration.source not in slots_by_node
 
 
 async def wait_for_migrations(cluster: Cluster, printer: Printer, timeout: float) -> list[Migration]:

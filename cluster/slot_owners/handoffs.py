@@ -347,7 +347,7 @@ def _uninformed(context: SlotContext, handoff: Handoff) -> list[Node]:
     moved = handoff.slots & target.slots
     nodes = [*awaited_replicas(context, source), *awaited_replicas(context, target)]
     peer = theirs.primary
-    if peer is not None and (handoff.is_export or not (peer.fail or peer.noaddr)):
+    if peer is not None and _is_awaited(view, handoff, peer):
         nodes.append(peer)
     epoch = max(handoff.epoch + 1, view.myself.config_epoch)
 
@@ -361,6 +361,19 @@ def _uninformed(context: SlotContext, handoff: Handoff) -> list[Node]:
         return bitmap_to_bits(header.slots) & moved == expected
 
     return [node for node in nodes if not node.is_myself and not is_informed(node)]
+
+
+def _is_awaited(view: ClusterView, handoff: Handoff, peer: Node) -> bool:
+    """Whether a handoff stays until this primary of the other shard has reported the new owner.
+
+    A source that has failed may not have heard the claim. If the slots moved on before its return, it would
+    take that for an operator's force, and keep its outdated keys for a repair. So the target waits for it.
+    It does not wait for a failed primary whose successor has handed over the shard's last slots. Nor does it
+    with a layout, whose controller can replace a lost source only once the migration has ended.
+    """
+    if handoff.is_export or not (peer.fail or peer.noaddr):
+        return True
+    return not view.is_self_managing and (peer.id == handoff.peer or peer.owns_slots)
 
 
 def ping_uninformed(context: SlotContext) -> None:
