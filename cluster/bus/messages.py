@@ -92,7 +92,7 @@ class MessageFlag(_Flags):
     PROVES_LINKS = 4096
     """Shoal's own: the sender proves `cluster-secret` on the client port too."""
     STOPPED = 8192
-    """Shoal's own: this primary is exiting, and its files reach the header's offset. Only 0.6 needs it."""
+    """Shoal's own: this primary is exiting, and its files reach the header's offset."""
     RESUMED = 16384
     """Shoal's own: this primary has restarted with the dataset of a clean stop, and does not serve yet."""
     RESTARTED = 65536

@@ -39,6 +39,7 @@ from shoal.cluster.health import leader, records
 from shoal.cluster.membership import failure_detection, pings
 from shoal.cluster.membership.links import MIN_STABLE_UPTIME_MS
 from shoal.cluster.state.context import Context, name_of
+from shoal.cluster.state.history import Kind
 from shoal.cluster.state.node import Node
 from shoal.cluster.state.positions import Order
 
@@ -70,9 +71,16 @@ def advance(context: FailoverContext) -> None:
             suspect_if_exited(context, node)
             is_suspected_early = node.failure.is_in_restart_grace and node.pfail
             if is_suspected_early and (node.is_replica or _can_replace(context, node)):
-                failure_detection.fail_if_quorum(context, node)
+                _fail_early(context, node)
         elif node.failure.is_in_restart_grace and not _may_skip_timeout(context, node):
             failure_detection.mark_recovered(context, node)  # it was suspected while we took it for a replica
+
+
+def _fail_early(context: Context, node: Node) -> None:
+    if node.is_primary and _is_cluster_stopping(context, node):
+        context.record_own(Kind.NO_ELECTION, "waits for the node timeout: the cluster seems to be stopping")
+    else:
+        failure_detection.fail_if_quorum(context, node)
 
 
 def announce_snapshot(context: Context) -> None:
@@ -145,17 +153,18 @@ def _can_replace(context: FailoverContext, primary: Node) -> bool:
         and context.may_take_over_early
         and election.can_start(context)
         and (election.knows_final_offsets(context) or has_waited)
-        and not _is_cluster_stopping(context, primary)
     )
 
 
 def _is_cluster_stopping(context: Context, primary: Node) -> bool:
-    """Whether half of the shards, ours among them, have just lost a primary and have had no write since.
+    """Whether our primary has stopped, and half of the shards have just lost one and had no write since.
 
     Redis would elect nobody now, because it would have replaced none of these primaries yet.
     """
     view = context.view
     if context.settings.fast_failover != "auto" or not view.voters.is_primaries:
+        return False
+    if not (primary.has_announced_stop or primary.is_volatile):  # without files, only its record shows a stop
         return False
     assert primary.connection.refused_ms is not None, "it has exited"
     since_ms = primary.connection.refused_ms - context.settings.node_timeout_ms

@@ -144,6 +144,7 @@ def test_why_gives_the_time_until_a_stopped_primary_is_replaced(files):
     cluster.run(4000)
     seconds = int(re.search(r"which ends in (\d+) seconds", str(why(cluster, replica)["node-down"]))[1])
     assert 4 <= seconds <= 6, "the tool takes some time too"
+    assert ("the cluster seems to be stopping" in str(explain(cluster, replica))) == (files is SNAPSHOTS)
     cluster.run(1000 * (seconds + 1))
     assert replica.server.is_primary
 

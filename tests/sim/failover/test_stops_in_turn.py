@@ -87,8 +87,15 @@ def test_a_stopped_replica_does_not_count():
     assert replicas[1].server.is_primary
 
 
-def test_a_killed_primary_is_replaced_at_once_after_a_stop():
+@pytest.mark.parametrize("has_restarted", [False, True], ids=["open record", "closed record"])
+def test_a_killed_primary_is_replaced_at_once_after_a_stop(has_restarted):
     cluster, primaries, replicas = start()
+    if has_restarted:
+        shut_down(cluster, *replicas)
+        shut_down(cluster, *primaries)
+        for node in cluster.nodes:
+            node.start()
+        cluster.run(TIMEOUT_MS)
     stop_in_turn(cluster, primaries[0])
     primaries[1].kill()
     cluster.run(GAP_MS)
