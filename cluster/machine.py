@@ -445,6 +445,7 @@ class ClusterMachine:
             drained_shards.discard_if_outdated(context)
         if context.view.handoffs:
             handoffs.advance(context)
+            drained_shards.record_inherited_drain(context)
 
         # 3. What follows from the topology. `clean_stops` needs the new cluster state, and `leader` both.
         if context.settings.single_shard:

@@ -42,6 +42,21 @@ def record_own_drain(context: Context) -> None:
     _merge(context, [Drain(context.myself.shard_id, context.myself.config_epoch, ancestry)])
 
 
+def record_inherited_drain(context: Context) -> None:
+    """Record the drain if this primary was elected only to delete its shard's copy of the last slots.
+
+    It was a replica when the target claimed them, and its predecessor may have missed that.
+    """
+    view = context.view
+    me = context.myself
+    if not me.is_primary or me.slot_count or view.keeps_lost_keys or view.importing:
+        return
+    is_trimming = all(handoff.stage is Stage.TRIMMING for handoff in view.handoffs.values())
+    recorded = {(drain.shard_id, drain.config_epoch) for drain in view.drains}
+    if view.handoffs and is_trimming and (me.shard_id, me.config_epoch) not in recorded:
+        record_own_drain(context)
+
+
 def receive(context: Context, payload: bytes) -> None:
     """Adopt a peer's records."""
     try:

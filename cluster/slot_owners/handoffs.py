@@ -60,6 +60,12 @@ def paused_slots(view: ClusterView) -> int:
     return leaving | arriving
 
 
+def has_open_move(view: ClusterView) -> bool:
+    """Whether this shard has a handoff, other than that of an import whose slots it has claimed."""
+    owned = view.myself.shard_primary.slot_bits
+    return any(each.stage is not Stage.ACCEPTED or each.slots & ~owned for each in view.handoffs.values())
+
+
 def refuse_if_migrating(context: Context, slots: int) -> None:
     """Raise AdminError if an operator's change would interfere with a migration."""
     if context.view.handoffs and (busy := slots & slots_in_stages(context.view, *Stage)):

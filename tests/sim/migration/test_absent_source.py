@@ -6,30 +6,43 @@ from shoal.cluster.state.handoff_state import Stage
 from shoal.node.server.cluster.migration import protocol
 from shoal.node.server.state.effects import SendToPeer
 from tests.sim.conditions.asking import run_remedy
-from tests.sim.migration.move import KEY, Move
+from tests.sim.durable.durable_shard import SNAPSHOTS, shut_down
+from tests.sim.migration.move import KEY, TAG, Move
 from tests.sim.nodes.cluster import NODE_TIMEOUT_MS
 from tests.sim.nodes.node import BUS_PORT
 from tests.sim.nodes.tool import run_tool
 
+COUNTER = f"{TAG}counter"
+LAST_SLOTS = (10, 8000, 8374)
+"""The source has only the slots that move."""
 
-def lose_source_after_grant(slot_counts=()):
-    """Return a cluster whose target has claimed the slots and deleted the key, while the source is down."""
-    cluster = Move(slot_counts=slot_counts, appendonly=True, cluster_require_full_coverage=False)
+
+def lose_source_after_grant(cluster):
+    """Start the move, and kill the source before it hears of the claim. It takes writes up to its pause."""
     source, target = cluster.source, cluster.target
 
     def cut_bus(node, step):
         if isinstance(step, SendToPeer) and protocol.FAILOVER_GRANTED in step.data:
-            cluster.network.cut([source.host], [node.host for node in cluster.nodes[1:]], BUS_PORT)
+            others = [each.host for each in cluster.nodes if each is not source]
+            cluster.network.cut([source.host], others, BUS_PORT)
 
     source.before_step = cut_bus
     cluster.start()
+    while not source.view.handoffs:
+        cluster.connect(source).send(("INCR", COUNTER))
+        cluster.run(1)
     cluster.run_until(lambda: target.view.myself.slot_bits & 1, "the target claims the slots", every_ms=1)
     source.kill()
     assert [handoff.stage for handoff in source.view.handoffs.values()] == [Stage.LEAVING]
     cluster.network.heal()
-    cluster.run(3 * NODE_TIMEOUT_MS)
-    assert cluster.ask(target, "DEL", KEY) == 1
-    return cluster, source, target, cluster.nodes[2]
+    cluster.run(4 * NODE_TIMEOUT_MS)
+
+
+def delete_key_without_source(replicas=(0, 0, 0), slot_counts=()):
+    cluster = Move(replicas, slot_counts=slot_counts, appendonly=True, cluster_require_full_coverage=False)
+    lose_source_after_grant(cluster)
+    assert cluster.ask(cluster.target, "DEL", KEY) == 1
+    return cluster, cluster.source, cluster.target, cluster.shards[2][0]
 
 
 def move_on(cluster, target, third):
@@ -37,8 +50,9 @@ def move_on(cluster, target, third):
     cluster.run(3 * NODE_TIMEOUT_MS)
 
 
-def test_a_returning_source_keeps_no_key_that_a_repair_could_bring_back():
-    cluster, source, target, third = lose_source_after_grant()
+@pytest.mark.parametrize("slot_counts", [(), LAST_SLOTS], ids=["some slots", "its last slots"])
+def test_a_returning_source_keeps_no_key_that_a_repair_could_bring_back(slot_counts):
+    cluster, source, target, third = delete_key_without_source(slot_counts=slot_counts)
     move_on(cluster, target, third)
     source.start()
     cluster.run(4 * NODE_TIMEOUT_MS)
@@ -48,14 +62,45 @@ def test_a_returning_source_keeps_no_key_that_a_repair_could_bring_back():
 
 
 @pytest.mark.parametrize(
-    ("slot_counts", "commands"), [((), 2), ((10, 8000, 8374), 1)], ids=["some slots", "its last slots"]
+    ("slot_counts", "commands"), [((), 2), (LAST_SLOTS, 1)], ids=["some slots", "its last slots"]
 )
 def test_the_commands_of_why_end_the_wait_for_a_source_that_is_gone(slot_counts, commands):
     """The first command gives up the slots that it still has, if any. The last one removes it."""
-    cluster, _, target, third = lose_source_after_grant(slot_counts)
+    cluster, _, target, third = delete_key_without_source(slot_counts=slot_counts)
     for _ in range(commands):
         assert run_remedy(cluster, target) == 0
         cluster.run(NODE_TIMEOUT_MS)
     assert run_tool(cluster, "check", first=target)[0] == 0
     move_on(cluster, target, third)
     assert cluster.owner_of(0) is third
+
+
+def test_a_source_keeps_no_key_if_its_successor_has_finished_the_drain_and_is_down():
+    cluster, source, target, third = delete_key_without_source((1, 0, 0), LAST_SLOTS)
+    move_on(cluster, target, third)
+    assert cluster.owner_of(0) is third
+    shut_down(cluster, cluster.shards[0][1])
+    source.start()
+    cluster.run(4 * NODE_TIMEOUT_MS)
+    assert KEY not in cluster.ask(source, "KEYS", "*")
+
+
+def test_a_target_with_snapshots_saves_the_last_writes_without_waiting_for_the_source():
+    cluster = Move(cluster_require_full_coverage=False, **SNAPSHOTS)
+    lose_source_after_grant(cluster)
+    target = cluster.target
+    count = cluster.ask(target, "GET", COUNTER)
+    saves = target.server.rdb.saves
+    cluster.ask(target, "SET", KEY, "later")
+    cluster.run(4 * NODE_TIMEOUT_MS)
+    assert target.server.rdb.saves == saves, "it saves only once"
+    target.kill()
+    target.start()
+    cluster.run_until(lambda: target.view.state_ok, "it serves")
+    assert cluster.ask(target, "GET", COUNTER) == count
+
+
+def test_a_target_that_has_all_slots_is_a_single_shard_without_waiting_for_the_source():
+    cluster = Move((0, 0), slot_counts=(10, 16374), appendonly=True, cluster_single_shard=True)
+    lose_source_after_grant(cluster)
+    assert cluster.ask(cluster.target, "MSET", "a", 1, "b", 2) == "OK"

@@ -80,8 +80,11 @@ class Completion:
                         break
         # A successful import ends with a snapshot, if snapshots are this node's only files.
         if job.state is State.GRANTED and not job.is_export:
-            self._snapshots.note_import(job.slots)
-            yield from self._snapshots.save(job)
+            yield from self._save_import(job)
+
+    def _save_import(self, job: Job) -> Steps:
+        self._snapshots.note_import(job.slots)
+        yield from self._snapshots.save(job)
 
     def _work(self, job: Job, handoff: Handoff) -> Steps:
         """Do the work of the handoff's current stage.
@@ -96,6 +99,10 @@ class Completion:
             case Stage.ACCEPTED:
                 job.enter(State.GRANTED, now_ms)
                 yield from self._claim(handoff)
+                if self._awaits_failed_source(handoff):  # which can take long, so the snapshot cannot wait
+                    yield from self._save_import(job)
+                    while self._awaits_failed_source(handoff):
+                        yield WAIT
             case Stage.ARRIVING:
                 self._journal.write(replace(handoff, stage=Stage.DISCARDING))
             case Stage.TRIMMING | Stage.DISCARDING:
@@ -118,6 +125,12 @@ class Completion:
                 self._journal.claim(handoff.slots)
         # The cluster's state machine drops the handoff once both shards have seen the claim.
         yield WAIT if self._journal.handoffs.get(handoff.name) is handoff else AT_ONCE
+
+    def _awaits_failed_source(self, handoff: Handoff) -> bool:
+        """Whether the target has claimed the slots, and keeps the handoff for a source that is down."""
+        source = peer_shard(self._view, handoff).primary
+        has_claimed = not handoff.slots & ~self._view.myself.slot_bits
+        return has_claimed and source is not None and (source.fail or source.noaddr)
 
     def _delete_copy(self, job: Job, handoff: Handoff) -> Steps:
         """Delete the hidden keys. The handoff stays until no restart or failover can bring them back."""
