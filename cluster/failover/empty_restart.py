@@ -28,7 +28,8 @@ With a layout, only `cluster-allow-data-loss` gives up data. Without it, the pri
 serves neither keys nor PSYNC until each replica has reported, is forgotten or has a new node in its place.
 It need not wait if its AOF shows that the keys were deleted.
 
-A replica without data files counts as empty once it has exited (see volatile_nodes.py).
+A replica without data files counts as empty once it has exited (see volatile_nodes.py). A proxy in front
+of it can refuse too, so the primary then refuses PSYNC until it serves, as if it had given up.
 
 A replica with data that may not run, as with `cluster-replica-no-failover`, keeps the shard down until an
 operator decides. Only a PONG clears FAIL, so this also works among Redis and Valkey nodes. The peers may not
@@ -242,9 +243,10 @@ def _continue_feigning(context: FailoverContext) -> None:
     is_overdue = context.now_ms >= context.feigned_failure.since_ms + _grace_ms(context)
     # No replica runs for election once other shards have all our slots.
     expects_takeover = context.myself.owns_slots and context.now_ms < heard_ms + _grace_ms(context)
-    if have_all_reported and not holders:
+    has_nothing_to_save = have_all_reported and not holders
+    if has_nothing_to_save and _possible_holders(context) == context.myself.replicas:
         _stop_feigning(context)
-    elif is_overdue and not expects_takeover:
+    elif has_nothing_to_save or (is_overdue and not expects_takeover):
         _stop_feigning(context)
         context.view.refuses_psync = True
         context.awaits_majority = True

@@ -53,6 +53,16 @@ def test_the_wait_ends_when_the_replica_with_the_data_exits():
     assert not primary.view.feigns_failure
 
 
+def test_a_replica_whose_proxy_returns_before_the_primary_serves_takes_over():
+    cluster, primary, replica, _ = start({})
+    cluster.network.stop_proxy(replica.host)
+    cluster.run(100)
+    restart(primary)
+    cluster.run(600)
+    cluster.network.start_proxy(replica.host)
+    assert first_read(cluster) == "old"
+
+
 def test_a_running_sibling_takes_over_without_waiting_for_it():
     cluster = Cluster(0, (2,), cluster_fast_failover="no")
     primary, replica, sibling = cluster.nodes
