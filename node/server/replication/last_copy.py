@@ -134,11 +134,12 @@ class LastCopy:
     def _expects_other_data(self, auxiliary: Mapping[bytes, bytes]) -> bool:
         """Whether this node was told to follow another dataset, by REPLICAOF or by a move to another shard.
 
-        A primary that has yielded also awaits a copy, but from its own shard.
+        A primary that has yielded also awaits a copy, but from its own shard. So does a replica whose
+        nodes.conf has lost the record of its first sync in a power failure.
         """
         cluster = self._context.cluster
         shard = parse_id(auxiliary.get(SHARD, b""))
-        if cluster is None or (shard and shard == cluster.data_shard):
+        if cluster is None or (shard or cluster.view.myself.shard_id) == cluster.data_shard:
             return self.is_redirected
         return self.is_redirected or cluster.has_data_of_another_shard
 

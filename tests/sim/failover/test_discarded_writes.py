@@ -8,6 +8,7 @@ import pytest
 
 from shoal.node.resp.writer import encode_command
 from shoal.node.server.replication.positions import RECORD_EVERY_MS
+from tests.sim.failover.restarts import lose_data_files
 from tests.sim.nodes.cluster import Cluster, tag_of
 from tests.sim.nodes.gray_faults import fill_disk
 from tests.sim.nodes.node import PORT, Node
@@ -81,6 +82,17 @@ def test_a_deposed_primary_reports_its_writes_in_the_log_the_events_and_why():
     (finding,) = [each for each in report["cautions"] if each["cause"] == "discarded-writes"]
     assert status == 0
     assert FIVE_WRITES in finding["evidence"][0]
+
+
+def test_a_replica_reports_its_keys_although_nodes_conf_has_missed_its_first_sync():
+    shard = Shard(appendonly=True)
+    shard.replica.view.awaits_copy = True
+    shard.ask(shard.replica, "CLUSTER", "SAVECONFIG")
+    shard.replica.kill()
+    shard.primary.kill()
+    lose_data_files(shard.primary)
+    started_over = "discards all its keys (1), because its primary has started over without them"
+    assert shard.reports(shard.replica) == [started_over]
 
 
 def test_a_replica_that_is_ahead_of_the_winner_reports_after_a_second_failover():
