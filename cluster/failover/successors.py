@@ -100,8 +100,11 @@ def _is_takeover_quorum(context: Context, nodes: list[Node]) -> bool:
 
     Those that still have all their confirmed writes must overlap with every write quorum, or else all members
     of the shard must be present. The members come from the reports, because this node may hold no data.
+    With a layout, other shards report their members too, and those do not count.
     """
-    known = [report for node in nodes if (report := reports.of(context, node)) is not None]
+    is_single_shard = context.view.size <= 1
+    ours = [node for node in nodes if is_single_shard or node.is_in_shard_of(context.myself)]
+    known = [report for node in ours if (report := reports.of(context, node)) is not None]
     present = {node.id for node in nodes}
     complete = {node.id for node in nodes if _is_complete(context, node)}
     return all(

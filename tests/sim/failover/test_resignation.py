@@ -4,6 +4,8 @@ import pytest
 from hiredis import ReplyError
 
 from shoal.cluster.bus.messages import MessageType, Ping
+from shoal.cluster.health import reports
+from shoal.cluster.state.markers import Members
 from shoal.node.runtime.disk import aof
 from tests.sim.durable.durable_shard import KEY, cut_replication, send
 from tests.sim.failover.unfit_primary import (
@@ -221,6 +223,18 @@ def test_a_durable_primary_that_cannot_save_its_term_after_a_restart_is_replaced
     (successor,) = primaries([primary, *replicas])
     assert cluster.ask(successor, "GET", KEY) == "before"
     assert cluster.ask(successor, "SET", KEY, "after") == "OK"
+
+
+def test_the_members_that_another_shard_has_reported_do_not_prevent_a_handover():
+    """With a layout, all nodes get the reports of a shard that has a broken node, and keep the last ones."""
+    cluster, primary, *replicas = start(others=(0, 0), cluster_durable_replicas=1)
+    other = cluster.shards[1][0]
+    members = Members(frozenset({other.id, "f" * 40}), copies=1)
+    report = reports.of(other.cluster.machine._context, other.view.myself)._replace(members=(members,))
+    link_id = primary.view.nodes[other.id].connection.inbound_link
+    primary.cluster.machine._context.reports[other.id] = report, link_id
+    fill_disks(cluster, primary)
+    assert cluster.ask(successor_among(cluster, replicas), "GET", KEY) == "last"
 
 
 def test_reports_count_after_a_replica_has_closed_a_second_link():
