@@ -113,3 +113,16 @@ class Provider(Operator):
             if is_kept_out and not any(each.view.myself.slot_count for each in shard):
                 self._world.counts["outdated primaries removed"] += 1
                 self._world.scrap(node)
+            elif self._has_lost_its_membership(node):
+                self._world.counts["spares with unsaved membership removed"] += 1
+                self._world.scrap(node)
+
+    def _has_lost_its_membership(self, node: Node) -> bool:
+        """Whether a spare got shared libraries, and crashed before it could save that it had joined.
+
+        It then stays out like any lone node with functions, and asks for an empty folder.
+        """
+        if info_of(node).get("cluster_founding_obstacle") != "it has functions or indexes":
+            return False
+        failures = [line for line in self._world.log if "Could not save nodes.conf" in line]
+        return any(line.split()[1].partition("@")[0] == node.name for line in failures)
