@@ -102,8 +102,8 @@ def _is_takeover_quorum(context: Context, nodes: list[Node]) -> bool:
     of the shard must be present. The members come from the reports, because this node may hold no data.
     With a layout, other shards report their members too, and those do not count.
     """
-    is_single_shard = context.view.size <= 1
-    ours = [node for node in nodes if is_single_shard or node.is_in_shard_of(context.myself)]
+    me = context.myself
+    ours = [node for node in nodes if node.is_in_shard_of(me) or not me.shard_primary.owns_slots]
     known = [report for node in ours if (report := reports.of(context, node)) is not None]
     present = {node.id for node in nodes}
     complete = {node.id for node in nodes if _is_complete(context, node)}
