@@ -22,6 +22,10 @@ def layout_of(node: Node) -> Layout:
     return node.server.config.cluster_layout
 
 
+_SAVE_FAILS = "Could not save nodes.conf"
+_SAVE_WORKS = "nodes.conf can be saved again"
+
+
 class Provider(Operator):
     def __init__(self, world: World, rng: Random) -> None:
         super().__init__(world, rng)
@@ -120,9 +124,14 @@ class Provider(Operator):
     def _has_lost_its_membership(self, node: Node) -> bool:
         """Whether a spare got shared libraries, and crashed before it could save that it had joined.
 
-        It then stays out like any lone node with functions, and asks for an empty folder.
+        It then stays out like any lone node with functions, and asks for an empty folder. That loses
+        nothing, because the checker of the shared state requires those libraries on the members.
         """
         if info_of(node).get("cluster_founding_obstacle") != "it has functions or indexes":
             return False
-        failures = [line for line in self._world.log if "Could not save nodes.conf" in line]
-        return any(line.split()[1].partition("@")[0] == node.name for line in failures)
+        lines = [line for line in self._world.log if line.split()[1].partition("@")[0] == node.name]
+        saves = [line for line in lines if _SAVE_FAILS in line or _SAVE_WORKS in line]
+        if not saves or _SAVE_WORKS in saves[-1]:
+            return False
+        has_indexes = not all(data.is_empty() for data in node.server.keyspace.all_module_data())
+        return node.server.config.cluster_shared_state and not has_indexes
