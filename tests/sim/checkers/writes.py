@@ -68,6 +68,16 @@ class Gap:
         return (self.was_primary or read.node in (self.node.name, FORWARDED)) and period.overlaps(read)
 
 
+@dataclass
+class Takeover:
+    """A successor at its promotion."""
+
+    successor: Node
+    at_ms: int
+    held: set[Append]
+    slot_bits: int
+
+
 class WritesSurvive(Checker):
     def __init__(self, world: World) -> None:
         super().__init__(world)
@@ -80,6 +90,8 @@ class WritesSurvive(Checker):
         """By lineage: the writes that no primary of the shard has any longer, with the cause."""
         self._unreplicated: dict[Node, set[Append]] = {}
         """The writes that a primary's successor lacked, until that primary syncs or wins its role back."""
+        self._takeovers: dict[Node, Takeover] = {}
+        """For those primaries, which acknowledge writes until they hear of their successor."""
         self._moved_bits = 0
         self._owned_bits: defaultdict[Node, int] = defaultdict(int)
         self._opened_ms: defaultdict[int, dict[int, int]] = defaultdict(dict)
@@ -122,7 +134,7 @@ class WritesSurvive(Checker):
         """A primary that wins its role back cannot restore the writes of a slot that has left its shard."""
         lineages = self.world.lineages
         held = appends_of(node)
-        for key, value in self._unreplicated.get(node, set()) & held:
+        for key, value in self._missed_by_successor(node, held):
             if not owns(node, slot_of(key)):
                 self._excused[lineages.of(node)][key, value] = "failover"
         epoch = node.view.myself.config_epoch
@@ -132,6 +144,22 @@ class WritesSurvive(Checker):
             if rival.view.myself.config_epoch < epoch:
                 missed = self._may_hold(rival) - held
                 self._unreplicated[rival] = {each for each in missed if owns(node, slot_of(each[0]))}
+                self._takeovers[rival] = Takeover(
+                    node, self.world.scheduler.now, held, node.view.myself.slot_bits
+                )
+
+    def _missed_by_successor(self, node: Node, held: set[Append]) -> set[Append]:
+        """Return those of a replaced primary's writes that it had alone, or took after it was replaced."""
+        missed = self._unreplicated.get(node, set()) & held
+        takeover = self._takeovers.get(node)
+        if takeover is None or node not in self._unreplicated:
+            return missed
+        for key, value in held - takeover.held:
+            write = self.world.clients.history.operations[int(value)]
+            is_late = write.node == node.name and Period(takeover.at_ms).overlaps(write)
+            if is_late and takeover.slot_bits >> slot_of(key) & 1:
+                missed.add((key, value))
+        return missed
 
     def replacing_dataset(self, node: Node, source: Node) -> None:
         self._former[node] = appends_of(node)
@@ -139,6 +167,8 @@ class WritesSurvive(Checker):
     def synced(self, node: Node, source: Node) -> None:
         lineages = self.world.lineages
         self._unreplicated.pop(node, None)
+        if source in self._takeovers and self._takeovers[source].successor is node:
+            del self._takeovers[source]  # it has kept its role
         own = lineages.open_tenures.get(node)
         was_replaced = own is not None and any(
             other is not own and other.lineage == own.lineage and other.ended_ms > own.began_ms
