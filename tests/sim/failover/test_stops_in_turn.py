@@ -102,6 +102,17 @@ def test_a_killed_primary_is_replaced_at_once_after_a_stop(has_restarted):
     assert replicas[1].server.is_primary
 
 
+def test_a_cache_replaces_killed_primaries_at_once_even_if_they_have_had_no_write():
+    cluster, replicas, primaries = start(files={"save": ()})
+    for primary in primaries:
+        assert cluster.ask(primary, "CLUSTER", "FAILOVER") == "OK"
+        cluster.run(1000)
+    for primary in primaries[:2]:
+        primary.kill()
+        cluster.run(GAP_MS)
+    assert promoted(replicas) == [True, True, False]
+
+
 def test_with_yes_each_primary_is_replaced_at_once():
     cluster, primaries, replicas = start(cluster_fast_failover="yes")
     stop_in_turn(cluster, *primaries)
