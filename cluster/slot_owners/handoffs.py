@@ -60,10 +60,15 @@ def paused_slots(view: ClusterView) -> int:
     return leaving | arriving
 
 
-def has_open_move(view: ClusterView) -> bool:
-    """Whether this shard has a handoff, other than that of an import whose slots it has claimed."""
-    owned = view.myself.shard_primary.slot_bits
-    return any(each.stage is not Stage.ACCEPTED or each.slots & ~owned for each in view.handoffs.values())
+def is_claimed(view: ClusterView, handoff: Handoff) -> bool:
+    """Whether this is an import whose slots our shard has claimed."""
+    return handoff.stage is Stage.ACCEPTED and not handoff.slots & ~view.myself.shard_primary.slot_bits
+
+
+def awaits_failed_source(view: ClusterView, handoff: Handoff) -> bool:
+    """Whether our shard has claimed the slots, and keeps the handoff for a source that is down."""
+    source = peer_shard(view, handoff).primary
+    return is_claimed(view, handoff) and source is not None and (source.fail or source.noaddr)
 
 
 def refuse_if_migrating(context: Context, slots: int) -> None:
@@ -322,7 +327,7 @@ def _has_moved(view: ClusterView, handoff: Handoff) -> bool:
     """Whether all slots of the handoff have changed their owner in our view."""
     if handoff.stage is Stage.GIVEN:
         return not handoff.slots & (view.myself.slot_bits | ~view.assigned_bits)
-    return handoff.stage is Stage.ACCEPTED and not handoff.slots & ~view.myself.slot_bits
+    return is_claimed(view, handoff)
 
 
 def awaited_replicas(context: Context, shard: Shard) -> list[Node]:
@@ -353,7 +358,7 @@ def _uninformed(context: SlotContext, handoff: Handoff) -> list[Node]:
     moved = handoff.slots & target.slots
     nodes = [*awaited_replicas(context, source), *awaited_replicas(context, target)]
     peer = theirs.primary
-    if peer is not None and _is_awaited(view, handoff, peer):
+    if peer is not None and _is_awaited(handoff, peer):
         nodes.append(peer)
     epoch = max(handoff.epoch + 1, view.myself.config_epoch)
 
@@ -369,17 +374,16 @@ def _uninformed(context: SlotContext, handoff: Handoff) -> list[Node]:
     return [node for node in nodes if not node.is_myself and not is_informed(node)]
 
 
-def _is_awaited(view: ClusterView, handoff: Handoff, peer: Node) -> bool:
+def _is_awaited(handoff: Handoff, peer: Node) -> bool:
     """Whether a handoff stays until this primary of the other shard has reported the new owner.
 
     A source that has failed may not have heard the claim. If the slots moved on before its return, it would
     take that for an operator's force, and keep its outdated keys for a repair. So the target waits for it.
-    It does not wait for a failed primary whose successor has handed over the shard's last slots. Nor does it
-    with a layout, whose controller can replace a lost source only once the migration has ended.
+    It does not wait for a failed primary whose successor has handed over the shard's last slots.
     """
     if handoff.is_export or not (peer.fail or peer.noaddr):
         return True
-    return not view.is_self_managing and (peer.id == handoff.peer or peer.owns_slots)
+    return peer.id == handoff.peer or peer.owns_slots
 
 
 def ping_uninformed(context: SlotContext) -> None:

@@ -2,52 +2,22 @@
 
 import pytest
 
-from shoal.cluster.state.handoff_state import Stage
-from shoal.node.server.cluster.migration import protocol
-from shoal.node.server.state.effects import SendToPeer
 from tests.sim.conditions.asking import run_remedy
 from tests.sim.durable.durable_shard import SNAPSHOTS, shut_down
-from tests.sim.migration.move import KEY, TAG, Move
+from tests.sim.migration.absent_source import COUNTER, lose_source_after_grant, move_on
+from tests.sim.migration.move import KEY, Move
 from tests.sim.nodes.cluster import NODE_TIMEOUT_MS
-from tests.sim.nodes.node import BUS_PORT
 from tests.sim.nodes.tool import run_tool
 
-COUNTER = f"{TAG}counter"
 LAST_SLOTS = (10, 8000, 8374)
 """The source has only the slots that move."""
 
 
-def lose_source_after_grant(cluster):
-    """Start the move, and kill the source before it hears of the claim. It takes writes up to its pause."""
-    source, target = cluster.source, cluster.target
-
-    def cut_bus(node, step):
-        if isinstance(step, SendToPeer) and protocol.FAILOVER_GRANTED in step.data:
-            others = [each.host for each in cluster.nodes if each is not source]
-            cluster.network.cut([source.host], others, BUS_PORT)
-
-    source.before_step = cut_bus
-    cluster.start()
-    while not source.view.handoffs:
-        cluster.connect(source).send(("INCR", COUNTER))
-        cluster.run(1)
-    cluster.run_until(lambda: target.view.myself.slot_bits & 1, "the target claims the slots", every_ms=1)
-    source.kill()
-    assert [handoff.stage for handoff in source.view.handoffs.values()] == [Stage.LEAVING]
-    cluster.network.heal()
-    cluster.run(4 * NODE_TIMEOUT_MS)
-
-
 def delete_key_without_source(replicas=(0, 0, 0), slot_counts=()):
     cluster = Move(replicas, slot_counts=slot_counts, appendonly=True, cluster_require_full_coverage=False)
-    lose_source_after_grant(cluster)
+    lose_source_after_grant(cluster, cluster.source, cluster.target)
     assert cluster.ask(cluster.target, "DEL", KEY) == 1
     return cluster, cluster.source, cluster.target, cluster.shards[2][0]
-
-
-def move_on(cluster, target, third):
-    cluster.ask_all(target, [("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", 0, 9, "NODE", third.id)])
-    cluster.run(3 * NODE_TIMEOUT_MS)
 
 
 @pytest.mark.parametrize("slot_counts", [(), LAST_SLOTS], ids=["some slots", "its last slots"])
@@ -87,7 +57,7 @@ def test_a_source_keeps_no_key_if_its_successor_has_finished_the_drain_and_is_do
 
 def test_a_target_with_snapshots_saves_the_last_writes_without_waiting_for_the_source():
     cluster = Move(cluster_require_full_coverage=False, **SNAPSHOTS)
-    lose_source_after_grant(cluster)
+    lose_source_after_grant(cluster, cluster.source, cluster.target)
     target = cluster.target
     count = cluster.ask(target, "GET", COUNTER)
     saves = target.server.rdb.saves
@@ -102,5 +72,5 @@ def test_a_target_with_snapshots_saves_the_last_writes_without_waiting_for_the_s
 
 def test_a_target_that_has_all_slots_is_a_single_shard_without_waiting_for_the_source():
     cluster = Move((0, 0), slot_counts=(10, 16374), appendonly=True, cluster_single_shard=True)
-    lose_source_after_grant(cluster)
+    lose_source_after_grant(cluster, cluster.source, cluster.target)
     assert cluster.ask(cluster.target, "MSET", "a", 1, "b", 2) == "OK"

@@ -19,7 +19,7 @@ from dataclasses import replace
 import hiredis
 
 from shoal.cluster.effects import Level
-from shoal.cluster.slot_owners.handoffs import hidden_slots
+from shoal.cluster.slot_owners.handoffs import awaits_failed_source, hidden_slots
 from shoal.cluster.slot_sets import ranges_to_bits, slots_of
 from shoal.cluster.state.handoff_state import Handoff, Stage
 from shoal.cluster.state.shards import peer_shard
@@ -99,9 +99,9 @@ class Completion:
             case Stage.ACCEPTED:
                 job.enter(State.GRANTED, now_ms)
                 yield from self._claim(handoff)
-                if self._awaits_failed_source(handoff):  # which can take long, so the snapshot cannot wait
+                if awaits_failed_source(self._view, handoff):  # perhaps for days, so save first
                     yield from self._save_import(job)
-                    while self._awaits_failed_source(handoff):
+                    while awaits_failed_source(self._view, handoff):
                         yield WAIT
             case Stage.ARRIVING:
                 self._journal.write(replace(handoff, stage=Stage.DISCARDING))
@@ -125,12 +125,6 @@ class Completion:
                 self._journal.claim(handoff.slots)
         # The cluster's state machine drops the handoff once both shards have seen the claim.
         yield WAIT if self._journal.handoffs.get(handoff.name) is handoff else AT_ONCE
-
-    def _awaits_failed_source(self, handoff: Handoff) -> bool:
-        """Whether the target has claimed the slots, and keeps the handoff for a source that is down."""
-        source = peer_shard(self._view, handoff).primary
-        has_claimed = not handoff.slots & ~self._view.myself.slot_bits
-        return has_claimed and source is not None and (source.fail or source.noaddr)
 
     def _delete_copy(self, job: Job, handoff: Handoff) -> Steps:
         """Delete the hidden keys. The handoff stays until no restart or failover can bring them back."""

@@ -10,7 +10,7 @@ from functools import partial
 from typing import cast
 
 from shoal.cluster.routing import Refusal, sole_owner, spans_slots
-from shoal.cluster.slot_owners.handoffs import has_open_move
+from shoal.cluster.slot_owners.handoffs import is_claimed
 from shoal.cluster.state.view import ClusterView
 from shoal.node.resp.replies import CommandError
 from shoal.node.server.clients.blocked_clients import BlockedClients
@@ -67,7 +67,8 @@ class SingleShard:
         """
         view = self._view
         gates = self._context.gates
-        no_slot_moves = not (view.migrating or view.importing or gates.exported_slots or has_open_move(view))
+        has_handoff = not all(is_claimed(view, handoff) for handoff in view.handoffs.values())
+        no_slot_moves = not (view.migrating or view.importing or gates.exported_slots or has_handoff)
         served_any_slot = gates.serves_any_slot
         had_databases = gates.has_databases
         gates.serves_any_slot = no_slot_moves and sole_owner(view) is view.myself.shard_primary

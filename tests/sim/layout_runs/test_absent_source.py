@@ -1,0 +1,37 @@
+"""With a layout too, a source that has missed the target's claim keeps no keys for `shoal fix`."""
+
+from shoal.cluster.settings import Layout
+from tests.sim.layout_runs.fleet import Fleet
+from tests.sim.layout_runs.scenarios import LONG_MS, spares
+from tests.sim.migration.absent_source import lose_source_after_grant, move_on
+from tests.sim.migration.move import KEY
+
+
+def start(size):
+    fleet = Fleet(0, size, Layout(3, 0), appendonly=True, cluster_require_full_coverage=False).settle()
+    fleet.ask(fleet.owner_of(0), "SET", KEY, "value")
+    return fleet
+
+
+def test_a_returning_source_keeps_no_key_that_a_repair_could_bring_back():
+    fleet = start(3)
+    source, target, third = map(fleet.owner_of, (0, 8000, 16000))
+    lose_source_after_grant(fleet, source, target)
+    assert fleet.ask(target, "DEL", KEY) == 1
+    move_on(fleet, target, third)
+    source.start()
+    fleet.run(LONG_MS)
+    assert not len(source.server.keyspace)
+    move_on(fleet, target, third)
+    assert fleet.owner_of(0) is third
+
+
+def test_a_lost_source_without_slots_is_forgotten_and_the_layout_changes_without_it():
+    fleet = start(4)
+    (source,) = spares(fleet)
+    target = fleet.owner_of(0)
+    move_on(fleet, target, source)
+    lose_source_after_grant(fleet, source, target)
+    fleet.set_layout(Layout(2, 0))
+    assert fleet.settle().slot_counts() == [8192, 8192]
+    assert fleet.ask(fleet.owner_of(0), "GET", KEY) == "value"
