@@ -133,3 +133,25 @@ def test_a_snapshot_from_before_a_reset_does_not_count_in_another_shard():
     cluster.ask(replica, "CLUSTER", "REPLICATE", primary.id)
     cluster.run_until(cluster.is_settled, "the replica has synced")
     assert not restarts_with_its_shards_data(cluster, replica)
+
+
+def test_a_forgotten_replica_reports_no_loss_when_a_primary_that_never_knew_it_is_drained():
+    cluster = Cluster(0, (1, 0, 0), slot_counts=(1, 8000, 8383), cluster_node_timeout=15_000)
+    former, forgotten, target, _ = members = list(cluster.nodes)
+    fill(cluster, former, 0, 10)
+    for node in members:
+        if node is not forgotten:
+            cluster.ask(node, "CLUSTER", "FORGET", forgotten.id)
+    successor = cluster.add_node("10.0.9.0")
+    cluster.ask(successor, "CLUSTER", "MEET", *former.address)
+    cluster.run(15_000)
+    cluster.ask(successor, "CLUSTER", "REPLICATE", former.id)
+    cluster.run(3000)
+    assert forgotten.id not in successor.view.nodes
+    cluster.ask(successor, "CLUSTER", "FAILOVER")
+    cluster.run_until(lambda: forgotten.view.myself.shard_primary.id == successor.id, "it follows")
+    cluster.run(1000)
+    cluster.ask(successor, "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", 0, 0, "NODE", target.id)
+    cluster.run(20_000)
+    assert forgotten.view.myself.shard_primary.id == target.id
+    assert not [line for line in cluster.log if "discards" in line]
