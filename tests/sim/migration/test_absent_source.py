@@ -74,3 +74,10 @@ def test_a_target_that_has_all_slots_is_a_single_shard_without_waiting_for_the_s
     cluster = Move((0, 0), slot_counts=(10, 16374), appendonly=True, cluster_single_shard=True)
     lose_source_after_grant(cluster, cluster.source, cluster.target)
     assert cluster.ask(cluster.target, "MSET", "a", 1, "b", 2) == "OK"
+
+
+def test_a_move_that_has_to_wait_for_the_source_names_it():
+    cluster, source, target, third = delete_key_without_source()
+    move_on(cluster, target, third)
+    cluster.run_until(lambda: cluster.status(target)["state"] == "failed", "it gives up", patience_ms=90_000)
+    assert f"its source {source.id}" in cluster.status(target)["message"]

@@ -11,7 +11,7 @@ from collections import deque
 from collections.abc import Sequence
 from contextlib import closing
 
-from shoal.cluster.slot_owners.handoffs import slots_in_stages
+from shoal.cluster.slot_owners.handoffs import awaits_failed_source, slots_in_stages
 from shoal.cluster.slot_sets import slots_of
 from shoal.cluster.state.handoff_state import Handoff, Stage
 from shoal.cluster.state.node import Node
@@ -93,16 +93,21 @@ class Exporter(Transfer):
         """Run the export: handshake, snapshot, buffered writes, then the handoff of ownership."""
         while self.job.slots & slots_in_stages(self._view, *Stage) or not self._journal.has_all_replicas:
             if self._time_in_state_ms > reply_timeout_ms(self._context):
-                raise MigrationError(
-                    "A replica is not in sync, or the last migration of the slots has not ended",
-                    ErrorCode.NOT_READY,
-                )
+                raise MigrationError(self._why_not_ready(), ErrorCode.NOT_READY)
             yield WAIT
         with self._links.open(self._peer, self.job.credentials) as link:
             yield from self._establish(link)
             yield from self._send_snapshot(link)
             yield from self._catch_up(link)
             yield from self._hand_off(link)
+
+    def _why_not_ready(self) -> str:
+        """Explain what has kept the export from starting."""
+        problem = "A replica is not in sync, or the last migration of the slots has not ended"
+        for handoff in self._view.handoffs.values():
+            if handoff.slots & self.job.slots and awaits_failed_source(self._view, handoff):
+                return f"{problem}. That one waits until its source {handoff.peer} returns or is forgotten"
+        return problem
 
     def _establish(self, link: PeerLink) -> Steps:
         """Log in on the target and send ESTABLISH. Its reply shows whether it runs Shoal or Valkey."""
