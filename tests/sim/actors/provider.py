@@ -16,14 +16,12 @@ if TYPE_CHECKING:
 
 MAX_NODES = 8
 """Pings grow with the square. A larger cluster gets no wish or fault that would add a node."""
+_SAVE_FAILS = "Could not save nodes.conf"
+_SAVE_WORKS = "nodes.conf can be saved again"
 
 
 def layout_of(node: Node) -> Layout:
     return node.server.config.cluster_layout
-
-
-_SAVE_FAILS = "Could not save nodes.conf"
-_SAVE_WORKS = "nodes.conf can be saved again"
 
 
 class Provider(Operator):

@@ -6,7 +6,7 @@ import pytest
 
 from shoal.node.dataset.keyspace import Keyspace
 from shoal.node.persistence.rdb_loader import RdbLoader
-from tests.sim.durable.durable_shard import KEY
+from tests.sim.durable.durable_shard import KEY, shut_down
 from tests.sim.nodes.cluster import NODE_TIMEOUT_MS, Cluster, tag_of
 
 LONGER_THAN_THE_WAIT_MS = 8 * NODE_TIMEOUT_MS
@@ -27,6 +27,13 @@ def start(files, **directives):
     assert cluster.ask_all(primary, [("SET", KEY, "old"), ("WAIT", 1, 0)]) == ["OK", 1]
     cluster.run(500)
     return cluster, primary, replica, voters
+
+
+def stop_in_turn(cluster, *nodes, gap_ms=50):
+    """Stop each node when the last packets of the one before it have arrived."""
+    for node in nodes:
+        shut_down(cluster, node)
+        cluster.run(gap_ms)
 
 
 def fill(cluster, primary, slot, count):

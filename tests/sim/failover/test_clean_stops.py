@@ -13,7 +13,7 @@ from tests.sim.durable.durable_shard import (
     serving,
     shut_down,
 )
-from tests.sim.failover.restarts import kept_key_counts, lose_data_files, never_fail_over, start
+from tests.sim.failover.restarts import kept_key_counts, lose_data_files, never_fail_over, start, stop_in_turn
 from tests.sim.nodes.cluster import NODE_TIMEOUT_MS, Cluster
 
 any_files = pytest.mark.parametrize("files", [SNAPSHOTS, EVERYSEC], ids=["snapshot", "aof"])
@@ -32,13 +32,6 @@ def start_single_shard(files):
 def start_nodes(*nodes):
     for node in nodes:
         node.start()
-
-
-def stop_in_turn(cluster, *nodes):
-    """Stop each node when the last packets of the one before it have arrived."""
-    for node in nodes:
-        shut_down(cluster, node)
-        cluster.run(50)
 
 
 def check_waits_for(cluster, primary, value):

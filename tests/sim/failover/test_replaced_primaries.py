@@ -9,15 +9,9 @@ from tests.sim.durable.durable_shard import (
     add_replica,
     first_read,
     serving,
-    shut_down,
 )
+from tests.sim.failover.restarts import stop_in_turn
 from tests.sim.nodes.cluster import NODE_TIMEOUT_MS, Cluster
-
-
-def stop_in_turn(cluster, *nodes):
-    for node in nodes:
-        shut_down(cluster, node)
-        cluster.run(50)
 
 
 def start(*nodes):

@@ -1,5 +1,7 @@
 """A shard waits for a node only if that was asked to write, and the first write tells a majority."""
 
+from functools import partial
+
 import pytest
 
 from shoal.cluster.bus.messages import MessageType
@@ -15,6 +17,7 @@ from tests.sim.durable.durable_shard import (
     set_mode,
     shut_down,
 )
+from tests.sim.failover import restarts
 from tests.sim.failover.restarts import start
 from tests.sim.nodes.cluster import NODE_TIMEOUT_MS, Cluster
 from tests.sim.nodes.node import BUS_PORT
@@ -22,10 +25,7 @@ from tests.sim.nodes.node import BUS_PORT
 any_files = pytest.mark.parametrize("files", [SNAPSHOTS, EVERYSEC], ids=["snapshot", "aof"])
 
 
-def stop_in_turn(cluster, *nodes):
-    for node in nodes:
-        shut_down(cluster, node)
-        cluster.run(200)
+stop_in_turn = partial(restarts.stop_in_turn, gap_ms=200)
 
 
 def restart_idle(files, **directives):

@@ -1,8 +1,11 @@
 """Fast failovers do not move the majority of an idle cluster that is being stopped."""
 
+from functools import partial
+
 import pytest
 
 from tests.sim.durable.durable_shard import SNAPSHOTS, shut_down
+from tests.sim.failover import restarts
 from tests.sim.nodes.cluster import Cluster, tag_of
 
 KEY = f"{tag_of(0)}key"
@@ -20,10 +23,7 @@ def start(shards=3, files=SNAPSHOTS, **directives):
     return cluster, primaries, replicas
 
 
-def stop_in_turn(cluster, *nodes):
-    for node in nodes:
-        shut_down(cluster, node)
-        cluster.run(GAP_MS)
+stop_in_turn = partial(restarts.stop_in_turn, gap_ms=GAP_MS)
 
 
 def promoted(replicas):
