@@ -64,8 +64,8 @@ async def run_up(
         if not ensure and saved and saved.alive:
             raise CliError(
                 f"a {saved.kind} is running from {directory}; stop it with shoal down --dir "
-                f"{shlex.quote(str(directory))}, or add --ensure to start only the nodes that are down; "
-                "for a second one, choose another --port or --dir"
+                f"{shlex.quote(str(directory))}, or add --ensure to start or resume only the nodes "
+                "that need it; for a second one, choose another --port or --dir"
             )
         cluster = choose_cluster(request, directory, port)
         if ensure or not _is_interactive(printer):
