@@ -216,7 +216,7 @@ def _on_ping(
     if message.kind is not MessageType.PONG:
         drained_shards.send_ahead(context, sender, link)
         records.send_news(context, sender, link)
-        context.send(link, gossip.build_reply(context, sender, header))
+        context.send(link, gossip.build_ping(context, sender, MessageType.PONG))
     elif link.is_outbound and link.node is not None:
         link.pongs += 1
         # After an empty restart, we wait to be replaced, and send only probes: PINGs under a random ID.

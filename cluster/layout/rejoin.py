@@ -54,8 +54,8 @@ def reject(context: LayoutContext, header: Header, link: Link) -> None:
 def on_rejected(context: LayoutContext, sender: Node, shard_id: str) -> None:
     """Record that a member does not know us, and learn its shard ID.
 
-    A primary needs that to recognize a successor that it never met as its replica. Before 0.7, pings told no
-    shard ID to an unknown node.
+    Pings tell no shard ID to an unknown node. A primary needs it to recognize a successor that it never met
+    as its replica.
     """
     context.controller.unknown_to[sender.id] = context.now_ms
     if shard_id and context.myself.is_primary:

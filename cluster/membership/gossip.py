@@ -8,12 +8,10 @@ other node's opinion of any third. PFAIL nodes are always included.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import replace
 
 from shoal.cluster.bus.messages import (
     NO_EXTENSIONS,
     Extensions,
-    ForgottenNode,
     GossipEntry,
     Header,
     MessageFlag,
@@ -21,10 +19,9 @@ from shoal.cluster.bus.messages import (
     NodeFlag,
     Ping,
 )
-from shoal.cluster.bus.versions import Version
 from shoal.cluster.health import cluster_state, data_age
 from shoal.cluster.membership import contact, forgetting, links, pong_times, probes
-from shoal.cluster.state.client_addresses import NO_CLIENT_ADDRESS, ClientAddress
+from shoal.cluster.state.client_addresses import NO_CLIENT_ADDRESS
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.handoff_state import PAUSED_ON_SOURCE, Stage
 from shoal.cluster.state.names import safe_human_name
@@ -52,18 +49,6 @@ def build_ping(context: Context, receiver: Node | None, kind: MessageType) -> Pi
         _extensions_for(context, receiver),
         pong_times.build(context.view, receiver),
     )
-
-
-def build_reply(context: Context, sender: Node | None, header: Header) -> Ping:
-    """Build the PONG for a PING or MEET with this header.
-
-    A Shoal node gets our extensions even if we do not know it. It may be a forgotten replica that follows us,
-    and needs our shard ID to notice when we leave its shard.
-    """
-    pong = build_ping(context, sender, MessageType.PONG)
-    if sender is None and header.version >= Version.UNNUMBERED:
-        return replace(pong, extensions=_own_extensions(context, context.myself.client_address))
-    return pong
 
 
 def build_pongs(context: Context, *, lists_all_members: bool) -> Iterator[tuple[Node, Ping]]:
@@ -180,21 +165,15 @@ def _extensions_for(context: Context, receiver: Node | None) -> Extensions:
     """Build our extensions, if the receiver has advertised support for them."""
     if receiver is None or not receiver.contact.extensions_supported:
         return NO_EXTENSIONS
+    me = context.myself
     contact.record_extensions_sent(receiver)
-    address = context.myself.client_address if _supports_client_addresses(receiver) else NO_CLIENT_ADDRESS
-    return _own_extensions(context, address, tuple(forgetting.take_unsent(context, receiver)))
-
-
-def _own_extensions(
-    context: Context, client_address: ClientAddress, forgotten: tuple[ForgottenNode, ...] = ()
-) -> Extensions:
     return Extensions(
         hostname=context.settings.announce_hostname or None,
         human_name=context.settings.announce_human_name or None,
-        shard_id=context.myself.shard_id,
-        forgotten=forgotten,
-        zone=context.myself.zone or None,
-        client_address=client_address,
+        shard_id=me.shard_id,
+        forgotten=tuple(forgetting.take_unsent(context, receiver)),
+        zone=me.zone or None,
+        client_address=me.client_address if _supports_client_addresses(receiver) else NO_CLIENT_ADDRESS,
     )
 
 
