@@ -35,6 +35,16 @@ if TYPE_CHECKING:
     from shoal.cluster.state.node import Node
 
 
+def _may_have_left_shard_of(replica: Replica, me: Node) -> bool:
+    """Whether our dataset may be of another shard than the replica expects.
+
+    A node that we do not know has never got our shard ID. To it, any primary that we follow may be foreign.
+    """
+    if replica.expected_shard:
+        return replica.expected_shard != me.shard_id
+    return bool(replica.expected_primary) and me.is_replica
+
+
 def _has_address_of(replica: Replica, node: Node) -> bool:
     """Whether a replica has this cluster node's address, which identifies one that sends no node ID."""
     return replica.port != 0 and node.ip == replica.host and replica.port in (node.tcp_port, node.tls_port)
@@ -149,7 +159,7 @@ class PsyncServer:
             raise CommandError(REPLICA_IS_AHEAD)
         if expected and (cluster is None or cluster.view.myself.id != expected):
             raise CommandError(f"NOMASTERLINK Can't SYNC: node {expected} is no longer at this address")
-        if cluster is not None and replica.expected_shard not in ("", cluster.view.myself.shard_id):
+        if cluster is not None and _may_have_left_shard_of(replica, cluster.view.myself):
             raise CommandError("NOMASTERLINK Can't SYNC: this node has left the replica's shard")
         if cluster is not None and (
             cluster.view.refuses_psync or self._predates(replica, cluster.view.myself)
