@@ -164,7 +164,8 @@ def _is_cluster_stopping(context: Context, primary: Node) -> bool:
     view = context.view
     if context.settings.fast_failover != "auto" or not view.voters.is_primaries:
         return False
-    if not _has_stopped_cleanly(context, primary):
+    # A primary without files announces no stop. So a kill counts too, while its record is closed.
+    if not (primary.has_announced_stop or primary.is_volatile):
         return False
     assert primary.connection.refused_ms is not None, "it has exited"
     since_ms = primary.connection.refused_ms - context.settings.node_timeout_ms
@@ -173,18 +174,6 @@ def _is_cluster_stopping(context: Context, primary: Node) -> bool:
     }
     idle = {shard for shard, record in view.records.items() if record.is_closed and shard in exited}
     return primary.shard_id in idle and not view.is_majority_where(lambda voter: voter.shard_id not in idle)
-
-
-def _has_stopped_cleanly(context: Context, primary: Node) -> bool:
-    """Whether our primary has stopped, as opposed to crashed.
-
-    One without files does not announce that, but closes its record under its own replication ID. A record
-    that is closed since a takeover has the predecessor's.
-    """
-    record = records.of_primary(context)
-    if record is None or not record.is_volatile:
-        return primary.has_announced_stop
-    return record.position.replid == context.dataset.position().replid
 
 
 def _has_exited_since(node: Node, since_ms: int) -> bool:

@@ -44,6 +44,19 @@ def test_the_former_primaries_of_an_idle_cluster_serve_without_their_replicas(sh
     assert cluster.ask(first, "SET", KEY, "new", "GET") == ("old" if files is SNAPSHOTS else None)
 
 
+def test_the_former_primaries_of_a_cache_serve_although_they_had_no_write_since_their_promotion():
+    cluster, replicas, primaries = start(files={"save": ()})
+    for primary in primaries:
+        assert cluster.ask(primary, "CLUSTER", "FAILOVER") == "OK"
+    cluster.run(3 * TIMEOUT_MS)
+    stop_in_turn(cluster, *primaries, *replicas)
+    for primary in primaries:
+        primary.start()
+    first = primaries[0]
+    cluster.run_until(lambda: first.view.myself.owns_slots and first.view.state_ok, "it leads again")
+    assert cluster.ask(first, "SET", KEY, "new") == "OK"
+
+
 def test_a_minority_of_the_primaries_is_replaced_at_once():
     cluster, primaries, replicas = start(5)
     stop_in_turn(cluster, *primaries[:3])
@@ -100,17 +113,6 @@ def test_a_killed_primary_is_replaced_at_once_after_a_stop(has_restarted):
     primaries[1].kill()
     cluster.run(GAP_MS)
     assert replicas[1].server.is_primary
-
-
-def test_a_cache_replaces_killed_primaries_at_once_even_if_they_have_had_no_write():
-    cluster, replicas, primaries = start(files={"save": ()})
-    for primary in primaries:
-        assert cluster.ask(primary, "CLUSTER", "FAILOVER") == "OK"
-        cluster.run(1000)
-    for primary in primaries[:2]:
-        primary.kill()
-        cluster.run(GAP_MS)
-    assert promoted(replicas) == [True, True, False]
 
 
 def test_with_yes_each_primary_is_replaced_at_once():
