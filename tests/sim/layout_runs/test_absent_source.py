@@ -2,7 +2,7 @@
 
 from shoal.cluster.settings import Layout
 from tests.sim.layout_runs.fleet import Fleet
-from tests.sim.layout_runs.scenarios import LONG_MS, spares
+from tests.sim.layout_runs.scenarios import LONG_MS, replica_of, spares, three_shards
 from tests.sim.migration.absent_source import lose_source_after_grant, move_on
 from tests.sim.migration.move import KEY
 
@@ -35,3 +35,14 @@ def test_a_lost_source_without_slots_is_forgotten_and_the_layout_changes_without
     fleet.set_layout(Layout(2, 0))
     assert fleet.settle().slot_counts() == [8192, 8192]
     assert fleet.ask(fleet.owner_of(0), "GET", KEY) == "value"
+
+
+def test_a_shard_that_has_lost_its_replica_with_the_source_is_still_drained():
+    fleet = three_shards(spares=1, cluster_require_full_coverage=False)
+    (source,) = spares(fleet)
+    target = fleet.owner_of(0)
+    move_on(fleet, target, source)
+    replica = replica_of(fleet, target)
+    lose_source_after_grant(fleet, source, target, with_it=[replica])
+    fleet.set_layout(Layout(2, 1))
+    assert fleet.settle().slot_counts() == [8192, 8192]

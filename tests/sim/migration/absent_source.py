@@ -11,7 +11,7 @@ COUNTER = f"{TAG}counter"
 MIGRATE_TO = ("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", 0, 9, "NODE")
 
 
-def lose_source_after_grant(cluster, source, target):
+def lose_source_after_grant(cluster, source, target, with_it=()):
     """Start the move, and kill the source before it hears of the claim. It takes writes up to its pause."""
 
     def cut_bus(node, step):
@@ -25,7 +25,8 @@ def lose_source_after_grant(cluster, source, target):
         cluster.connect(source).send(("INCR", COUNTER))
         cluster.run(1)
     cluster.run_until(lambda: target.view.myself.slot_bits & 1, "the target claims the slots", every_ms=1)
-    source.kill()
+    for node in (source, *with_it):
+        node.kill()
     assert [handoff.stage for handoff in source.view.handoffs.values()] == [Stage.LEAVING]
     cluster.network.heal()
     cluster.run(4 * NODE_TIMEOUT_MS)
