@@ -125,12 +125,13 @@ def _sizes(context: Context) -> tuple[int, int]:
 def _is_moving_slots(context: Context) -> bool:
     """Whether our shard has an open slot, or takes part in an atomic migration.
 
-    A finished import that waits for its failed source does not count. That source could never be forgotten.
+    A finished import that waits for its failed source does not count, or no step could forget that source.
     """
     view = context.view
     if view.migrating or view.importing:
         return True
-    if all(handoffs.awaits_failed_source(view, handoff) for handoff in view.handoffs.values()):
+    running = [each for each in view.handoffs.values() if not handoffs.awaits_failed_source(view, each)]
+    if not running:
         return False
     return not (_has_only_leftover_handoffs(context) or health.is_failed_new_shard(context))
 

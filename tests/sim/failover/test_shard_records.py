@@ -162,6 +162,20 @@ def test_no_write_waits_for_voters_that_no_longer_know_the_leader(how):
     assert replies == ["OK", "OK"]
 
 
+def test_a_replaced_and_forgotten_primary_serves_nothing_while_its_successor_is_down():
+    cluster, former, successor, voters = start(SNAPSHOTS)
+    shut_down(cluster, former)
+    cluster.run_until(lambda: successor.view.myself.owns_slots, "the replica takes over")
+    cluster.run(500)
+    for node in (successor, *voters):
+        cluster.ask(node, "CLUSTER", "FORGET", former.id)
+    cluster.ask(successor, "SET", KEY, "new")
+    successor.kill()
+    former.start()
+    cluster.run(5000)
+    assert str(cluster.ask_all(former, [("GET", KEY)])[0]).startswith("CLUSTERDOWN")
+
+
 LOAD = "FUNCTION", "LOAD", "#!lua name=one\nredis.register_function('one', function() return 1 end)"
 
 

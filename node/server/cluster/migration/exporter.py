@@ -103,11 +103,10 @@ class Exporter(Transfer):
 
     def _why_not_ready(self) -> str:
         """Explain what has kept the export from starting."""
-        problem = "A replica is not in sync, or the last migration of the slots has not ended"
         for handoff in self._view.handoffs.values():
             if handoff.slots & self.job.slots and awaits_failed_source(self._view, handoff):
-                return f"{problem}. That one waits until its source {handoff.peer} returns or is forgotten"
-        return problem
+                return f"An earlier migration waits for its source {handoff.peer}. Start or forget it"
+        return "A replica is not in sync, or the last migration of the slots has not ended"
 
     def _establish(self, link: PeerLink) -> Steps:
         """Log in on the target and send ESTABLISH. Its reply shows whether it runs Shoal or Valkey."""
