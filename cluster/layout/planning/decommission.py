@@ -6,8 +6,8 @@ target's whole shard is forgotten, although that shard may have served the slots
 The rule:
 - A node of a shard is forgotten once all primaries answer, and its own has all its replicas without it.
 - A primary without slots is forgotten only while every slot has an owner that answers, and no migration runs.
-  If it is lost, we may never have heard which shard it was in. So all shards must have their replicas,
-  unless a drain is pending. That may free the missing ones, and may itself wait for the lost node's handoff.
+  If it is lost, we may never have heard which shard it was in. So all shards must have their replicas.
+  While the cluster shrinks, only a shard that lists it must: the drain may wait for the lost node's handoff.
 - In durable mode, a primary may need the lost node for its write quorum. That node could then take over
   alone. So it stays until the fencing table has fenced it. A cluster with nodes of Shoal 0.3 has no fencing
   table. There, the node's volume must seem gone instead: a new node has its hostname or its address.
@@ -58,7 +58,8 @@ def _why_data_needs(inventory: Inventory, group: Group, node: Member, *, is_drai
     if node is primary and node.is_lost:  # it may have belonged to any shard
         for shard in inventory.shards:
             lacks_replicas = len(shard.in_sync) < inventory.layout.replicas
-            if (lacks_replicas and not inventory.is_shrinking) or shard.relies_on(node):
+            may_need_it = not inventory.is_shrinking or node.id in shard.primary.status.attached_replicas
+            if (lacks_replicas and may_need_it) or shard.relies_on(node):
                 return f"{node.id} stays until the shard of {shard.primary.id} is complete"
     if group.slots and primary.status.awaits_replica:  # this node may have the last copy
         return f"{primary.id} {primary.status.why_ineligible}"

@@ -7,7 +7,7 @@ import pytest
 from shoal.cluster.settings import Layout
 from shoal.node.server.jobs.memory_usage import EMPTY_SERVER_BYTES
 from tests.sim.layout_runs.fleet import Fleet
-from tests.sim.layout_runs.scenarios import LONG_MS, replica_of, three_shards
+from tests.sim.layout_runs.scenarios import LONG_MS, replica_of, spares, three_shards
 from tests.sim.layout_runs.writers import Writers
 from tests.sim.nodes.cluster import tag_of
 
@@ -84,9 +84,9 @@ def test_the_last_shard_is_not_left_with_the_spare_of_its_own_zone(seed):
         assert zones[primary] != zones[replica_of(fleet, primary)]
 
 
-@pytest.mark.parametrize(("spares", "is_forgotten"), [(0, False), (0, True), (1, False)])
-def test_a_durable_shard_begins_no_migration_that_it_cannot_confirm(spares, is_forgotten):
-    fleet = Fleet(0, 6 + spares, Layout(3, 1), appendonly=True, cluster_durable_replicas=1).settle()
+@pytest.mark.parametrize(("spare_count", "is_forgotten"), [(0, False), (0, True), (1, False)])
+def test_a_durable_shard_begins_no_migration_that_it_cannot_confirm(spare_count, is_forgotten):
+    fleet = Fleet(0, 6 + spare_count, Layout(3, 1), appendonly=True, cluster_durable_replicas=1).settle()
     primary = fleet.owner_of(0)
     lost = replica_of(fleet, primary)
     fleet.ask(primary, "SET", tag_of(0), "value")
@@ -96,7 +96,7 @@ def test_a_durable_shard_begins_no_migration_that_it_cannot_confirm(spares, is_f
     fleet.run(LONG_MS)
     fleet.set_layout(Layout(2, 1))
     fleet.run(LONG_MS)
-    assert bool(fleet.ask(primary, "CLUSTER", "GETSLOTMIGRATIONS")) is bool(spares)
+    assert bool(fleet.ask(primary, "CLUSTER", "GETSLOTMIGRATIONS")) is bool(spare_count)
     if is_forgotten:
         fleet.add()
     else:
@@ -127,3 +127,26 @@ def test_a_drain_goes_on_when_the_lost_replica_of_a_target_is_forgotten():
     assert len(fleet.slot_counts()) == 3
     fleet.ask(target, "CLUSTER", "FORGET", lost.id)
     assert fleet.settle().shape() == [2, 2]
+
+
+def test_a_drain_goes_on_if_its_source_has_missed_that_a_lost_spare_became_a_replica():
+    fleet = Fleet(0, 10, Layout(3, 2), appendonly=True).settle()
+    (spare,) = spares(fleet)
+    owners = [node for node in fleet.nodes if node.view.myself.owns_slots]
+    drained, staying, _ = sorted(
+        owners, key=lambda node: (node.view.myself.slot_count, node.view.myself.shard_id)
+    )
+    absent = replica_of(fleet, drained)
+    replica_of(fleet, staying).kill()
+    fleet.run(900)
+    absent.kill()
+    fleet.run(LONG_MS)
+    assert spare.view.myself.shard_primary.id == staying.id
+    spare.kill()
+    fleet.run(3000)
+    absent.start()
+    fleet.run(4000)
+    fleet.ask(absent, "CLUSTER", "FAILOVER")
+    fleet.run(2000)
+    fleet.set_layout(Layout(2, 2))
+    assert fleet.settle().slot_counts() == [8192, 8192]
