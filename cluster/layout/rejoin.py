@@ -11,7 +11,7 @@ that fencing table, the node fences itself, by marking its data as incomplete.
 A primary whose slots have all gone to other shards still has their keys, in *orphaned slots* that it marks as
 importing. Those would block every change of the layout, and `shoal fix` would bring deleted keys back. If a
 replica has taken over, the node follows that successor, also before it is forgotten. Without such proof the
-keys may be the only copies, so it keeps them and stays out.
+keys may be the only copies, so it keeps them and stays out, with its replicas.
 """
 
 from __future__ import annotations
@@ -93,7 +93,7 @@ def advance(context: LayoutContext) -> None:
         _close_orphaned_slots(context)
     has_slots = context.myself.slot_count or _has_orphaned_slots(context)
     was_rejoining = state.is_rejoining
-    state.is_rejoining = is_forgotten(context) and not has_slots
+    state.is_rejoining = is_forgotten(context) and not has_slots and not _is_out_with_primary(context)
     if state.is_rejoining and not was_rejoining:
         _fence_self(context)
     state.unknown_to = {
@@ -110,7 +110,18 @@ def why_still_out(context: LayoutContext) -> str:
     if _has_orphaned_slots(context):
         remedy = "send it FLUSHALL" if not context.is_durable else "restart it with an empty folder"
         return f"was forgotten, and stays out while it has keys. If they are outdated, {remedy}"
+    if _is_out_with_primary(context):
+        return "was forgotten, and stays out as long as its primary does"
     return "was forgotten, and returns after cluster-blacklist-ttl"
+
+
+def _is_out_with_primary(context: LayoutContext) -> bool:
+    """Whether this forgotten replica has a running primary that still knows it, and so was forgotten too.
+
+    That primary decides for both, because our gossip would bring it back in with any outdated keys.
+    """
+    primary = context.myself.primary
+    return primary is not None and primary.is_working and not has_forgotten_us(context, primary)
 
 
 def _fence_self(context: LayoutContext) -> None:

@@ -46,3 +46,24 @@ def test_a_shard_that_has_lost_its_replica_with_the_source_is_still_drained():
     lose_source_after_grant(fleet, source, target, with_it=[replica])
     fleet.set_layout(Layout(2, 1))
     assert fleet.settle().slot_counts() == [8192, 8192]
+
+
+def test_the_replica_of_a_forgotten_source_does_not_bring_it_back_with_outdated_keys():
+    fleet = three_shards(spares=2, cluster_require_full_coverage=False)
+    source, replica = spares(fleet)
+    target = fleet.owner_of(0)
+    fleet.ask(target, "SET", KEY, "value")
+    fleet.ask(replica, "CLUSTER", "REPLICATE", source.id)
+    fleet.run(300)
+    move_on(fleet, target, source)
+    lose_source_after_grant(fleet, source, target, with_it=[replica])
+    members = fleet.settle().alive
+    move_on(fleet, target, fleet.owner_of(8000))
+    source.start()
+    replica.start()
+    fleet.run(3 * LONG_MS)
+    assert len(source.server.keyspace)
+    assert target.view.nodes.keys() == {node.id for node in members}
+    assert "as long as its primary does" in fleet.info(replica)["cluster_layout_obstacle"]
+    fleet.ask(source, "FLUSHALL")
+    assert len(fleet.settle().alive) == len(target.view.nodes) == 8
