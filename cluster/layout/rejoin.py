@@ -11,7 +11,7 @@ that fencing table, the node fences itself, by marking its data as incomplete.
 A primary whose slots have all gone to other shards still has their keys, in *orphaned slots* that it marks as
 importing. Those would block every change of the layout, and `shoal fix` would bring deleted keys back. If a
 replica has taken over, the node follows that successor, also before it is forgotten. Without such proof the
-keys may be the only copies, so it keeps them and stays out, with its replicas.
+keys may be the only copies, so it keeps them and stays out, with its connected replicas.
 """
 
 from __future__ import annotations
@@ -92,10 +92,10 @@ def advance(context: LayoutContext) -> None:
     if _has_orphaned_slots(context):
         _close_orphaned_slots(context)
     has_slots = context.myself.slot_count or _has_orphaned_slots(context)
-    was_rejoining = state.is_rejoining
-    state.is_rejoining = is_forgotten(context) and not has_slots and not _is_out_with_primary(context)
-    if state.is_rejoining and not was_rejoining:
-        _fence_self(context)
+    is_ready = is_forgotten(context) and not has_slots
+    if is_ready and not state.is_rejoining:
+        _fence_self(context)  # also if our primary is to bring us back in
+    state.is_rejoining = is_ready and not _is_out_with_primary(context)
     state.unknown_to = {
         node_id: rejected_ms
         for node_id, rejected_ms in state.unknown_to.items()
