@@ -5,7 +5,8 @@ default mode, this module must have seen that very write disappear, in one of th
 
 - A primary restarted from files that lack it. `restarts.py` checks what the files must hold.
 - A primary was replaced by a replica that lacks it, and then copied its successor. Or it was elected again
-  before that, but the write's slot had moved away.
+  before that, but the write's slot had moved away. Or it stayed a primary of other slots, and a repair kept
+  its successor's value of the key, and set its own aside.
 - The source of a key-by-key migration failed over or restarted, and its open slot reverted to an earlier
   state. Keys then exist on both sides, and the repair keeps one value.
 
@@ -24,6 +25,7 @@ from dataclasses import dataclass
 from math import inf
 from typing import TYPE_CHECKING
 
+from shoal.cli.migration.conflicts import PREFIX
 from shoal.cli.torture.checkers import Anomaly, FinalLists, Finding, check
 from shoal.cli.torture.history import Operation, Outcome
 from shoal.cluster.slot_owners.handoffs import hidden_slots
@@ -188,7 +190,18 @@ class WritesSurvive(Checker):
         for gap in self._gaps:
             gap.ended_ms |= dict.fromkeys(gap.missing, self.world.scheduler.now)
             gap.missing.clear()
+        for node in self._unreplicated:
+            if node.is_alive and node.view.myself.owns_slots:
+                self._find_overwritten_writes(node)
         self.review()
+
+    def _find_overwritten_writes(self, node: Node) -> None:
+        """Excuse the writes that a replaced primary had alone, if a repair has set their key aside."""
+        held = set().union(*map(appends_of, self.world.alive))
+        set_aside = {(name, saved) for name, saved in held if name.startswith(PREFIX.encode())}
+        for key, value in self._unreplicated[node] - appends_of(node):
+            if any(name.endswith(b":" + key) and saved == value for name, saved in set_aside):
+                self._excused[self.world.lineages.of(node)][key, value] = "failover"
 
     def _record_drop(self, node: Node, cause: str, held: set[Append]) -> None:
         self._close_gaps(node, held)
