@@ -31,7 +31,7 @@ class Operator:
         self._world, self._rng, self._options = world, rng, world.options
         self.scripts = Scripts(world)
         self.outdated_slots: list[int] = []
-        """Those that it has moved key by key after the snapshots to which their shard has gone back."""
+        """Those that have left a shard after the files to which it has gone back."""
         self._moving: set[int] = set()
         self._resetting: set[Node] = set()
         self.moved: set[Node] = set()

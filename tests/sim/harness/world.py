@@ -44,6 +44,7 @@ from tests.sim.checkers.last_copies import LastCopiesSurvive
 from tests.sim.checkers.lineage import CandidatesHaveTheData, Lineages, MigrationsFollowTheData
 from tests.sim.checkers.manual_failover import ManualFailoverLosesNothing
 from tests.sim.checkers.migrated_keys import MigratedKeysAreReplicated
+from tests.sim.checkers.missed_migrations import MissedMigrations
 from tests.sim.checkers.record_floor import FloorSparesOpenHandoffs
 from tests.sim.checkers.redundancy import ConfirmedWritesKeepTheirCopies, ReplacementsComeFirst
 from tests.sim.checkers.replicas import OpenSlotsSurviveFailovers, check_replicas
@@ -111,6 +112,7 @@ class World(Cluster):
             ManualFailoverLosesNothing(self),
             PrimariesWithAnAofAreAwaited(self),
             ViewsAreConsistent(self),
+            MissedMigrations(self),
             CandidatesHaveTheData(self),
             MigrationsFollowTheData(self),
             OpenSlotsSurviveFailovers(self),
