@@ -116,12 +116,14 @@ def why_still_out(context: LayoutContext) -> str:
 
 
 def _is_out_with_primary(context: LayoutContext) -> bool:
-    """Whether this forgotten replica has a running primary that still knows it, and so was forgotten too.
+    """Whether this forgotten replica follows a running primary without slots that still knows it.
 
     That primary decides for both, because our gossip would bring it back in with any outdated keys.
     """
     primary = context.myself.primary
-    return primary is not None and primary.is_working and not has_forgotten_us(context, primary)
+    if primary is None or primary.is_replica or primary.slot_count:
+        return False
+    return primary.is_working and not has_forgotten_us(context, primary)
 
 
 def _fence_self(context: LayoutContext) -> None:
