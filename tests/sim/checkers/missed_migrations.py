@@ -1,7 +1,7 @@
 """Tells the operator which stray keys are outdated because a node has missed their migration.
 
 A node is down while a slot leaves its shard, and takes over before it has synced. It then has the slot's old
-keys. The manual leaves those to an operator, and any other stray key still fails the run.
+keys. The manual leaves those to an operator, who then trims that slot wherever it has stray keys.
 """
 
 from __future__ import annotations
