@@ -25,13 +25,14 @@ from shoal.cluster.layout.planning.steps import Action, Obstacle, Step
 def steps(inventory: Inventory, draining: Sequence[Group]) -> Iterator[Step | Obstacle]:
     """Plan the next step for each lost or leaving node. In a draining shard, nodes leave after the drain."""
     for group in inventory.groups:
-        is_draining = group in draining
         for node in group.members:
-            if node.is_lost or (node.status.is_leaving and not is_draining):
-                yield _decommission(inventory, group, node, is_draining=is_draining)
+            if node.is_lost or (node.status.is_leaving and group not in draining):
+                yield _decommission(inventory, group, node, draining)
 
 
-def _decommission(inventory: Inventory, group: Group, node: Member, *, is_draining: bool) -> Step | Obstacle:
+def _decommission(
+    inventory: Inventory, group: Group, node: Member, draining: Sequence[Group]
+) -> Step | Obstacle:
     """Plan the next step that removes a node: hand over its slots, free its replicas, then forget it."""
     is_primary = node is group.primary
     needs_settled_slots = is_primary or group.primary.status is NO_STATUS
@@ -45,25 +46,26 @@ def _decommission(inventory: Inventory, group: Group, node: Member, *, is_draini
         idle = [replica for replica in group.replicas if replica.is_idle]
         return Step(Action.RELEASE, idle[0].id) if idle else f"{node.id} still has replicas"
     return (
-        _why_data_needs(inventory, group, node, is_draining=is_draining)
+        _why_data_needs(inventory, group, node, draining)
         or _why_quorum_needs(inventory, group, node)
         or _why_shard_is_uncertain(inventory, group, node)
         or Step(Action.FORGET, other=node.id)
     )
 
 
-def _why_data_needs(inventory: Inventory, group: Group, node: Member, *, is_draining: bool) -> Obstacle:
+def _why_data_needs(inventory: Inventory, group: Group, node: Member, draining: Sequence[Group]) -> Obstacle:
     """Explain why the node's copy may still be needed. Empty if enough other copies exist."""
     primary = group.primary
     if node is primary and node.is_lost:  # it may have belonged to any shard
         for shard in inventory.shards:
             lacks_replicas = len(shard.in_sync) < inventory.layout.replicas
-            may_need_it = not inventory.is_shrinking or node.id in shard.primary.status.attached_replicas
+            may_need_it = not draining or node.id in shard.primary.status.attached_replicas
             if (lacks_replicas and may_need_it) or shard.relies_on(node):
                 return f"{node.id} stays until the shard of {shard.primary.id} is complete"
     if group.slots and primary.status.awaits_replica:  # this node may have the last copy
         return f"{primary.id} {primary.status.why_ineligible}"
 
+    is_draining = group in draining
     copies = group.in_sync if is_draining else group.staying_in_sync
     required = inventory.layout.replicas
     if not (primary.is_active or is_draining):

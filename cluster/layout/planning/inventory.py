@@ -133,11 +133,6 @@ class Inventory(NamedTuple):
         return self.former_shards is not None
 
     @property
-    def is_shrinking(self) -> bool:
-        """Whether a change of the layout has yet to drain a shard."""
-        return self.is_resharding and len(self.shards) > self.layout.shards
-
-    @property
     def covers_all_slots(self) -> bool:
         return sum(group.slots for group in self.groups) == ALL_SLOTS
 
