@@ -67,8 +67,8 @@ class SingleShard:
         """
         view = self._view
         gates = self._context.gates
-        has_handoff = not all(is_claimed(view, handoff) for handoff in view.handoffs.values())
-        no_slot_moves = not (view.migrating or view.importing or gates.exported_slots or has_handoff)
+        awaits_claim = not all(is_claimed(view, handoff) for handoff in view.handoffs.values())
+        no_slot_moves = not (view.migrating or view.importing or gates.exported_slots or awaits_claim)
         served_any_slot = gates.serves_any_slot
         had_databases = gates.has_databases
         gates.serves_any_slot = no_slot_moves and sole_owner(view) is view.myself.shard_primary
