@@ -72,7 +72,6 @@ def dispatch(context: MachineContext, event: Event) -> AnswerAdmin | None:
             desired_states.on_connected(context, link)
             drained_shards.on_connected(context, link)
             pings.on_connected(context, link)
-            drained_shards.spread(context)
         case LinkClosed():
             discovery.on_closed(context, event)
             if (peer := links.on_closed(context, event)) is not None:

@@ -109,7 +109,7 @@ class Variables:
     former_shard_ids: frozenset[str] = ids("formerShards")
     """Earlier ids of our shard's data, which data files may still have (see shard_data.py)."""
     drains: Drains = variable("drainedShards", NO_DRAINS, parse_drains)
-    """The shards that have given away all keys while one of their nodes was away (see drained_shards.py)."""
+    """The latest shards that have given away all keys, for their nodes that were away (drained_shards.py)."""
     keeps_lost_keys: bool = flag("keepsLostKeys")
     """Whether our shard has lost its last slot, and we have kept its keys and got no others since."""
     promoted_replicas: frozenset[str] = ids("promotedReplicas")

@@ -234,7 +234,7 @@ class ClusterMode:
         self._wait_for_loading_replicas()
         self._context.effects += self._step(event)
         self.outage.update()
-        if not self.view.drains:  # no shard is recorded as emptied, so no leftover keys need saving aside
+        if self.view.myself.shard_id not in self.view.drains.shard_ids:  # no keys need saving aside
             self._replication.last_copy.end_discard()
         self._host_problems.check(self.save_error)  # records disk errors and clock jumps for CLUSTER EVENTS
         # The machine may have asked whether a primary would let this node replicate.

@@ -177,7 +177,7 @@ class LastCopy:
             context.effects.append(KeepDataset(self._is_cache, relation=None))
 
     def end_discard(self) -> None:
-        """Forget the attempts of `prepare_discard`, because no record of a drain is left."""
+        """Forget the attempts of `prepare_discard`, because no record of its drain is left."""
         if self._discard_retry_ms is not None and not self.is_saving:
             self._discard_retry_ms = None
             self.failures = 0

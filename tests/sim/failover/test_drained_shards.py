@@ -6,6 +6,8 @@ from copy import copy
 
 import pytest
 
+from shoal.cluster.slot_owners import drained_shards
+from shoal.cluster.state import drain_records
 from tests.sim.durable.durable_shard import cut_replication
 from tests.sim.failover.restarts import fill, kept_key_counts, restart_empty_and_serve, stop
 from tests.sim.nodes.cluster import Cluster, tag_of
@@ -69,8 +71,42 @@ def test_a_node_deletes_its_keys_even_if_the_drained_node_is_gone(absent, by_key
     assert not len(drain.away.server.keyspace)
     assert not drain.away.server.replication.last_copy.files
     assert drain.away.server.replication.lost_writes.last_report is None
-    drain.forget_source()
+
+
+def test_the_record_is_dropped_when_the_shard_has_slots_again():
+    drain = Drain(cluster_allow_replica_migration=False)
+    drain.move_and_delete(2)
+    drain.bring_back()
+    assert all(node.view.drains for node in drain.alive)
+    drain.ask(drain.target, "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", 0, 1, "NODE", drain.source.id)
     drain.run_until(lambda: not any(node.view.drains for node in drain.alive), "the record is dropped")
+
+
+def test_a_node_that_was_forgotten_before_the_drain_deletes_its_keys():
+    drain = Drain(cluster_blacklist_ttl=1)
+    for node in drain.alive:
+        drain.ask_all(node, [("CLUSTER", "FORGET", drain.away.id)])
+    drain.move_and_delete(2)
+    drain.stop(drain.source)
+    drain.forget_source()
+    drain.bring_back()
+    drain.ask(drain.third, "CLUSTER", "MEET", *drain.away.address)
+    drain.run(3000)
+    assert drain.away.view.myself.primary.id == drain.target.id
+    assert not len(drain.away.server.keyspace)
+    assert not kept_key_counts(drain.away)
+
+
+def test_only_the_latest_records_are_kept_if_no_node_needs_them():
+    cluster = Cluster(1, (0, 0))
+    sender, receiver = cluster.nodes
+    records = [drain_records.Drain(f"{epoch:040x}", epoch, "a" * 100) for epoch in range(100, 200)]
+    sender.view.drains = drain_records.Drains(records)
+    receiver.kill()
+    receiver.start()
+    cluster.run(3000)
+    count = drained_shards.MAX_RETAINED_BYTES // len(str(records[0]))
+    assert sender.view.drains == receiver.view.drains == set(records[-count:])
 
 
 def test_the_deleted_keys_do_not_return_from_the_files_of_a_node_that_stays_a_primary():

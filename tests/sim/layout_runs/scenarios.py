@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from shoal.cluster.settings import Layout
+from shoal.cluster.slot_sets import slots_of
 from tests.sim.layout_runs.fleet import Fleet
 from tests.sim.nodes.cluster import tag_of
 from tests.sim.nodes.node import Node
@@ -61,8 +62,17 @@ def drain_without_primary(fleet: Fleet) -> tuple[Node, Node]:
 
 
 def without_successor(fleet: Fleet) -> Node:
-    primary, successor = drain_without_primary(fleet)
-    successor.kill()
+    """Returns a forgotten primary with the only copy of a key. Its slots were given to another shard."""
+    primary, heir = fleet.owner_of(0), fleet.owner_of(8000)
+    fleet.ask(primary, "SET", tag_of(0), "value")
+    fleet.run(LONG_MS)
+    slots = list(slots_of(primary.view.myself.slot_bits))
+    lost = kill(replica_of(fleet, primary), primary)
+    for node in fleet.alive:
+        fleet.ask_all(node, [("CLUSTER", "FORGET", each.id) for each in lost])
+    fleet.ask(heir, "CLUSTER", "BUMPEPOCH")
+    fleet.ask(heir, "CLUSTER", "ADDSLOTS", *slots)
+    fleet.run(LONG_MS)
     fleet.restart(primary)
     fleet.run(2 * LONG_MS)
     return primary

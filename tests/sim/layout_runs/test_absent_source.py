@@ -1,10 +1,13 @@
 """With a layout too, a source that has missed the target's claim keeps no keys for `shoal fix`."""
 
+import pytest
+
 from shoal.cluster.settings import Layout
 from tests.sim.layout_runs.fleet import Fleet
-from tests.sim.layout_runs.scenarios import LONG_MS, replica_of, spares, three_shards
+from tests.sim.layout_runs.scenarios import DURABLE, LONG_MS, replica_of, spares, three_shards
 from tests.sim.migration.absent_source import lose_source_after_grant, move_on
 from tests.sim.migration.move import KEY
+from tests.sim.nodes.tool import run_tool
 
 
 def start(size):
@@ -48,8 +51,8 @@ def test_a_shard_that_has_lost_its_replica_with_the_source_is_still_drained():
     assert fleet.settle().slot_counts() == [8192, 8192]
 
 
-def test_the_replica_of_a_forgotten_source_does_not_bring_it_back_with_outdated_keys():
-    fleet = three_shards(spares=2, cluster_require_full_coverage=False)
+def delete_key_after_forgetting_the_source(directives):
+    fleet = three_shards(spares=2, cluster_require_full_coverage=False, **directives)
     source, replica = spares(fleet)
     target = fleet.owner_of(0)
     fleet.ask(target, "SET", KEY, "value")
@@ -57,13 +60,36 @@ def test_the_replica_of_a_forgotten_source_does_not_bring_it_back_with_outdated_
     fleet.run(300)
     move_on(fleet, target, source)
     lose_source_after_grant(fleet, source, target, with_it=[replica])
-    members = fleet.settle().alive
+    fleet.settle()
+    assert source.id not in target.view.nodes
     move_on(fleet, target, fleet.owner_of(8000))
+    assert fleet.ask(fleet.owner_of(0), "DEL", KEY) == 1
+    return fleet, source, replica
+
+
+def assert_no_repair_restores_the_key(fleet):
+    assert run_tool(fleet, "fix", "--yes", first=fleet.owner_of(0))[0] == 0
+    assert fleet.ask(fleet.owner_of(0), "GET", KEY) is None
+    fleet.set_layout(Layout(2, 1))
+    assert fleet.settle().slot_counts() == [8192, 8192]
+
+
+@pytest.mark.parametrize("directives", [{}, DURABLE], ids=["default", "durable"])
+@pytest.mark.parametrize("delay_ms", [0, 10_000], ids=["together", "replica first"])
+def test_a_forgotten_source_that_returns_with_its_replica_keeps_no_key_for_a_repair(delay_ms, directives):
+    fleet, source, replica = delete_key_after_forgetting_the_source(directives)
+    replica.start()
+    fleet.run(delay_ms)
     source.start()
+    fleet.run(3 * LONG_MS)
+    assert len(fleet.owner_of(0).view.nodes) == 8
+    assert_no_repair_restores_the_key(fleet)
+
+
+@pytest.mark.parametrize("directives", [{}, DURABLE], ids=["default", "durable"])
+def test_the_replica_of_a_forgotten_source_is_not_elected_to_keep_its_keys(directives):
+    fleet, _, replica = delete_key_after_forgetting_the_source(directives)
     replica.start()
     fleet.run(3 * LONG_MS)
-    assert len(source.server.keyspace)
-    assert target.view.nodes.keys() == {node.id for node in members}
-    assert "as long as its primary does" in fleet.info(replica)["cluster_layout_obstacle"]
-    fleet.ask(source, "FLUSHALL")
-    assert len(fleet.settle().alive) == len(target.view.nodes) == 8
+    assert replica.id in fleet.owner_of(0).view.nodes
+    assert_no_repair_restores_the_key(fleet)

@@ -1,8 +1,9 @@
-"""A primary returns with its keys, after its successor has given all slots away."""
+"""A primary returns with its keys, after all its slots have gone to other shards."""
 
 from __future__ import annotations
 
 from shoal.cluster.settings import Layout
+from tests.sim.failover.restarts import kept_key_counts
 from tests.sim.layout_runs.scenarios import (
     LONG_MS,
     drain_without_primary,
@@ -30,8 +31,20 @@ def test_without_a_successor_it_stays_out_until_it_is_flushed():
     assert fleet.ask(primary, "DBSIZE") == 1
     fleet.ask(primary, "FLUSHALL")
     fleet.add()
+    fleet.set_layout(Layout(2, 1))
     fleet.settle().set_layout(Layout(3, 1))
     assert fleet.settle().shape() == [2, 2, 2]
+
+
+def test_it_deletes_its_keys_and_rejoins_even_if_its_drained_successor_is_gone():
+    fleet = three_shards()
+    primary, successor = drain_without_primary(fleet)
+    successor.kill()
+    fleet.restart(primary)
+    fleet.run(2 * LONG_MS)
+    assert primary.id in fleet.owner_of(0).view.nodes
+    assert fleet.ask(primary, "DBSIZE") == 0
+    assert not kept_key_counts(primary)
 
 
 def test_an_operator_can_bring_it_back_with_its_keys():

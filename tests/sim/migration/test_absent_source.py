@@ -4,9 +4,10 @@ import pytest
 
 from tests.sim.conditions.asking import run_remedy
 from tests.sim.durable.durable_shard import SNAPSHOTS, shut_down
+from tests.sim.failover.restarts import kept_key_counts
 from tests.sim.migration.absent_source import COUNTER, lose_source_after_grant, move_on
 from tests.sim.migration.move import KEY, Move
-from tests.sim.nodes.cluster import NODE_TIMEOUT_MS
+from tests.sim.nodes.cluster import NODE_TIMEOUT_MS, tag_of
 from tests.sim.nodes.tool import run_tool
 
 LAST_SLOTS = (10, 8000, 8374)
@@ -43,6 +44,34 @@ def test_the_commands_of_why_end_the_wait_for_a_source_that_is_gone(slot_counts,
     assert run_tool(cluster, "check", first=target)[0] == 0
     move_on(cluster, target, third)
     assert cluster.owner_of(0) is third
+
+
+def bring_back(cluster, source, target, third):
+    """Remove the source as `shoal why` says, move the slots on, and then add the source again and repair."""
+    while source.id in target.view.nodes:
+        assert run_remedy(cluster, target) == 0
+        cluster.run(NODE_TIMEOUT_MS)
+    move_on(cluster, target, third)
+    cluster.run(60_000)
+    source.start()
+    cluster.ask(target, "CLUSTER", "MEET", *source.address)
+    cluster.run(4 * NODE_TIMEOUT_MS)
+    assert run_tool(cluster, "fix", "--yes", first=target)[0] == 0
+
+
+def test_a_forgotten_source_sets_the_keys_of_its_last_slots_aside():
+    cluster, *nodes = delete_key_without_source(slot_counts=LAST_SLOTS)
+    bring_back(cluster, *nodes)
+    assert cluster.ask(cluster.owner_of(0), "GET", KEY) is None
+    assert len(kept_key_counts(cluster.source)) == 1
+
+
+def test_a_forgotten_source_still_offers_the_only_copies_of_its_other_slots():
+    cluster = Move((0, 0, 0), appendonly=True, cluster_require_full_coverage=False)
+    cluster.ask(cluster.source, "SET", tag_of(100), "only copy")
+    lose_source_after_grant(cluster, cluster.source, cluster.target)
+    bring_back(cluster, cluster.source, cluster.target, cluster.shards[2][0])
+    assert cluster.ask(cluster.owner_of(100), "GET", tag_of(100)) == "only copy"
 
 
 def test_a_source_keeps_no_key_if_its_successor_has_finished_the_drain_and_is_down():
