@@ -43,6 +43,7 @@ from shoal.cluster.slot_owners import epochs, handoffs, own_role, setslot
 from shoal.cluster.slot_sets import ALL_SLOTS, ranges_to_bits, slots_of
 from shoal.cluster.slots import slot_ranges
 from shoal.cluster.state.context import AdminError, Context, Election
+from shoal.cluster.state.drain_records import NO_DRAINS
 from shoal.cluster.state.history import Kind
 from shoal.cluster.state.names import bus_address
 from shoal.cluster.state.node import Node
@@ -193,6 +194,7 @@ def _reset(context: MachineContext, *, hard: bool) -> None:
     me.migrate_to = False
     feigning.reset(context)
     view.records.clear()
+    view.drains = NO_DRAINS
     view.election_epochs.clear()
     leader.begin_new_shard(context)
     if hard:

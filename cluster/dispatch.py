@@ -56,7 +56,7 @@ from shoal.cluster.machine_context import MachineContext
 from shoal.cluster.membership import hostnames, links, pings, publishing
 from shoal.cluster.replacement import newcomer
 from shoal.cluster.slot_owners import (
-    drained_shards,
+    drain_gossip,
     handoffs,
     open_slots,
     ownership,
@@ -70,7 +70,7 @@ def dispatch(context: MachineContext, event: Event) -> AnswerAdmin | None:
     match event:
         case LinkConnected(link):
             desired_states.on_connected(context, link)
-            drained_shards.on_connected(context, link)
+            drain_gossip.on_connected(context, link)
             pings.on_connected(context, link)
         case LinkClosed():
             discovery.on_closed(context, event)

@@ -444,7 +444,6 @@ class ClusterMachine:
         if context.view.keeps_lost_keys:
             drained_shards.discard_if_outdated(context)
         if context.view.handoffs:
-            drained_shards.record_forgotten_sources(context)  # before their handoffs are dropped
             handoffs.advance(context)
             drained_shards.record_inherited_drain(context)
 

@@ -31,7 +31,7 @@ from shoal.cluster.membership import contact, failure_detection, gossip, links, 
 from shoal.cluster.replacement import invitations, newcomer, vacancies
 from shoal.cluster.sentinel import requested_failover
 from shoal.cluster.slot_owners import (
-    drained_shards,
+    drain_gossip,
     epochs,
     old_files,
     own_role,
@@ -167,7 +167,7 @@ def _on_module(context: MachineContext, sender: Node, message: Module, link: Lin
         case layout_status.MODULE_ID:
             statuses.receive(context, sender, message, link)
         case drain_records.MODULE_ID:
-            drained_shards.receive(context, message.payload)
+            drain_gossip.receive(context, message.payload)
 
 
 def _on_records(context: Context, sender: Node, message: Module, link: Link) -> None:
@@ -214,7 +214,7 @@ def _on_ping(
             return
         _on_meet(context, header, link, sender, event.peer_ip)
     if message.kind is not MessageType.PONG:
-        drained_shards.send_ahead(context, sender, link)
+        drain_gossip.send_ahead(context, sender, link)
         records.send_news(context, sender, link)
         context.send(link, gossip.build_ping(context, sender, MessageType.PONG))
     elif link.is_outbound and link.node is not None:

@@ -18,7 +18,7 @@ from shoal.cluster.layout import controller, desired_states, join, readiness
 from shoal.cluster.machine_context import MachineContext
 from shoal.cluster.membership import failure_detection, forgetting, links, pings, pong_times
 from shoal.cluster.replacement import newcomer, vacancies
-from shoal.cluster.slot_owners import drained_shards, handoffs
+from shoal.cluster.slot_owners import drain_gossip, handoffs
 from shoal.cluster.voters import compaction, fencing, reconfiguration
 
 CRON_MS = 100
@@ -114,7 +114,7 @@ class Ticker:
         fencing.follow_voters(context)
         compaction.advance(context)
         fencing.spread(context)
-        drained_shards.spread(context)
+        drain_gossip.spread(context)
         forgetting.apply_deferred(context)
         controller.reconcile(context)
         readiness.advance(context)

@@ -12,7 +12,7 @@ A primary whose slots have all gone to other shards still has their keys, in *or
 importing. Those would block every change of the layout, and `shoal fix` would bring deleted keys back. If a
 replica has taken over, the node follows that successor, also before it is forgotten. If the members have a
 record of its shard's drain, it deletes the keys (see drained_shards.py). Without either proof they may be the
-only copies, so it keeps them and stays out.
+only copies, so it keeps them and stays out, with its connected replicas.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from shoal.cluster.layout import desired_states
 from shoal.cluster.layout.context import LayoutContext
 from shoal.cluster.layout.desired_states import REJOIN_REQUEST, UNKNOWN_NODE
 from shoal.cluster.membership import forgetting
-from shoal.cluster.slot_owners import drained_shards, own_role, ownership
+from shoal.cluster.slot_owners import drain_gossip, own_role, ownership
 from shoal.cluster.slot_sets import bitmap_to_bits
 from shoal.cluster.state.health import Health
 from shoal.cluster.state.node import Link, Node
@@ -44,7 +44,7 @@ def may_rejoin(context: LayoutContext, header: Header, kind: int) -> bool:
 
 def reject(context: LayoutContext, header: Header, link: Link) -> None:
     """Tell the sender that we do not know it, and what has become of its slots."""
-    drained_shards.send_all(context, link)
+    drain_gossip.send_ahead(context, None, link)
     if header.replica_of is None:
         ownership.correct_claim(context, link, header, bitmap_to_bits(header.slots))
     desired_states.send(context, header.sender, link, UNKNOWN_NODE)
@@ -94,10 +94,10 @@ def advance(context: LayoutContext) -> None:
     if _has_orphaned_slots(context):
         _close_orphaned_slots(context)
     has_slots = context.myself.slot_count or _has_orphaned_slots(context)
-    was_rejoining = state.is_rejoining
-    state.is_rejoining = is_forgotten(context) and not has_slots
-    if state.is_rejoining and not was_rejoining:
-        _fence_self(context)
+    is_ready = is_forgotten(context) and not has_slots
+    if is_ready and not state.is_rejoining:
+        _fence_self(context)  # also if our primary is to bring us back in
+    state.is_rejoining = is_ready and not _is_out_with_primary(context)
     state.unknown_to = {
         node_id: rejected_ms
         for node_id, rejected_ms in state.unknown_to.items()
@@ -112,7 +112,20 @@ def why_still_out(context: LayoutContext) -> str:
     if _has_orphaned_slots(context):
         remedy = "send it FLUSHALL" if not context.is_durable else "restart it with an empty folder"
         return f"was forgotten, and stays out while it has keys. If they are outdated, {remedy}"
+    if _is_out_with_primary(context):
+        return "was forgotten, and stays out as long as its primary does"
     return "was forgotten, and returns after cluster-blacklist-ttl"
+
+
+def _is_out_with_primary(context: LayoutContext) -> bool:
+    """Whether this forgotten replica follows a running primary without slots that still knows it.
+
+    That primary decides for both, because our gossip would bring it back in with any outdated keys.
+    """
+    primary = context.myself.primary
+    if primary is None or primary.is_replica or primary.slot_count:
+        return False
+    return primary.is_working and not has_forgotten_us(context, primary)
 
 
 def _fence_self(context: LayoutContext) -> None:

@@ -126,11 +126,14 @@ def _is_moving_slots(context: Context) -> bool:
     """Whether our shard has an open slot, or takes part in an atomic migration.
 
     A finished import that waits for its failed source does not count, or no step could forget that source.
+    Nor does a replica's copy of an export with a receipt, or no step could release it from that source.
     """
     view = context.view
     if view.migrating or view.importing:
         return True
     running = [each for each in view.handoffs.values() if not handoffs.awaits_failed_source(view, each)]
+    if context.myself.is_replica:
+        running = [each for each in running if not handoffs.has_receipt(view, each)]
     if not running:
         return False
     return not (_has_only_leftover_handoffs(context) or health.is_failed_new_shard(context))

@@ -23,10 +23,11 @@ from shoal.cluster.effects import PersistConfig
 from shoal.cluster.events import ClaimSlots, DropHandoff, HandoffEvent, HandoffsCopied, SaveHandoff
 from shoal.cluster.health import cluster_state
 from shoal.cluster.membership import pings
-from shoal.cluster.slot_owners import epochs, open_slots, outdated_handoffs
+from shoal.cluster.slot_owners import drain_gossip, epochs, open_slots, outdated_handoffs
 from shoal.cluster.slot_owners.context import SlotContext
 from shoal.cluster.slot_sets import bitmap_to_bits, slots_of
 from shoal.cluster.state.context import AdminError, Context
+from shoal.cluster.state.drain_records import receipt_of
 from shoal.cluster.state.handoff_state import PAUSED_ON_SOURCE, Handoff, Stage
 from shoal.cluster.state.node import Link, Node
 from shoal.cluster.state.shards import Shard, own_shard, peer_shard
@@ -167,12 +168,19 @@ def adjust_claim(context: Context, claimant: Node, config_epoch: int, contested:
 
 
 def given_to(view: ClusterView, claimant: Node) -> int:
-    """The slots whose keys `claimant` has received from this shard."""
+    """The slots whose keys `claimant` has received from this shard, or from a target that has finished."""
     slots = 0
     for handoff in view.handoffs.values():
-        if handoff.stage in PAUSED_ON_SOURCE and claimant in peer_shard(view, handoff):
+        if handoff.stage not in PAUSED_ON_SOURCE:
+            continue
+        if claimant in peer_shard(view, handoff) or has_receipt(view, handoff):
             slots |= handoff.slots
     return slots
+
+
+def has_receipt(view: ClusterView, handoff: Handoff) -> bool:
+    """Whether this is an export that its target has finished while the source was forgotten."""
+    return handoff.is_export and handoff.name in view.drains.shard_ids
 
 
 # Progress
@@ -237,13 +245,20 @@ def _advance_source(context: SlotContext, handoff: Handoff) -> None:
     if peer_shard(view, handoff).primary in (None, view.myself):
         fencing.agree(context, outdated_handoffs.fencing_update(context, handoff))
     if handoff.stage is Stage.LEAVING:
-        if handoff.slots & peer_shard(view, handoff).slots:
+        if _claimed_by_target(view, handoff):
             handoff = replace(handoff, stage=Stage.GIVEN)
             _save(context, handoff)
         elif _exclude_reassigned(context, handoff):
             return
     if _has_moved(view, handoff) and not _uninformed(context, handoff):
         _save(context, replace(handoff, stage=Stage.TRIMMING))
+
+
+def _claimed_by_target(view: ClusterView, handoff: Handoff) -> int:
+    """Return the slots of an export that its target has claimed. With a receipt, they may have moved on."""
+    if has_receipt(view, handoff):
+        return handoff.slots & ~own_shard(view).slots
+    return handoff.slots & peer_shard(view, handoff).slots
 
 
 def _advance_target(context: SlotContext, handoff: Handoff) -> None:
@@ -261,6 +276,8 @@ def _advance_target(context: SlotContext, handoff: Handoff) -> None:
             return
         epochs.set_own(context, epochs.next_epoch(context))
     if is_known:
+        if handoff.peer not in view.nodes:
+            drain_gossip.publish(context, receipt_of(handoff))
         _drop(context, handoff.name)
 
 
@@ -355,11 +372,13 @@ def _uninformed(context: SlotContext, handoff: Handoff) -> list[Node]:
     ours = own_shard(view)
     theirs = peer_shard(view, handoff)
     source, target = (ours, theirs) if handoff.is_export else (theirs, ours)
-    moved = handoff.slots & target.slots
-    nodes = [*awaited_replicas(context, source), *awaited_replicas(context, target)]
+    moved = _claimed_by_target(view, handoff) if handoff.is_export else handoff.slots & target.slots
+    nodes = awaited_replicas(context, source)
     peer = theirs.primary
-    if peer is not None and _is_awaited(handoff, peer):
-        nodes.append(peer)
+    if not has_receipt(view, handoff):
+        nodes += awaited_replicas(context, target)
+        if peer is not None and _is_awaited(handoff, peer):
+            nodes.append(peer)
     epoch = max(handoff.epoch + 1, view.myself.config_epoch)
 
     def is_informed(node: Node) -> bool:
@@ -379,7 +398,8 @@ def _is_awaited(handoff: Handoff, peer: Node) -> bool:
 
     A source that has failed may not have heard the claim. If the slots moved on before its return, it would
     take that for an operator's force, and keep its outdated keys for a repair. So the target waits for it.
-    It does not wait for a failed primary whose successor has handed over the shard's last slots.
+    It does not wait for a failed primary whose successor has handed over the shard's last slots. For a source
+    that is forgotten, it leaves a receipt instead.
     """
     if handoff.is_export or not (peer.fail or peer.noaddr):
         return True

@@ -4,18 +4,16 @@ from __future__ import annotations
 
 import re
 from functools import cached_property
+from itertools import takewhile
 from typing import NamedTuple
 
-from shoal.cluster.slot_sets import ALL_SLOTS
-from shoal.cluster.state.handoff_state import format_ranges, parse_ranges
+from shoal.cluster.state.handoff_state import Handoff
 from shoal.cluster.state.markers import parse_id, parse_number
 
 MODULE_ID = int.from_bytes(b"ShoalDrn")
 """The records travel as a MODULE message, which other servers and earlier releases ignore."""
 
 ANCESTRY_SYNTAX = re.compile(r"[0-9A-Za-z:,-]*")
-_SLOTS_PREFIX = "slots:"
-"""Marks slots in the place of an ancestry. Shoal 0.6 reads them as an unknown ancestry."""
 
 
 class Drain(NamedTuple):
@@ -25,21 +23,34 @@ class Drain(NamedTuple):
     config_epoch: int
     ancestry: str
     """Tells which writes that primary had. Only the server reads it (see `Dataset.ancestry`)."""
-    slots: int = ALL_SLOTS
-    """The slots whose keys are known to have moved. A target's record has only its own, and no ancestry."""
 
     def __str__(self) -> str:
-        extent = self.ancestry if self.slots == ALL_SLOTS else _SLOTS_PREFIX + format_ranges(self.slots)
-        return f"{self.shard_id}/{self.config_epoch}/{extent}"
+        return f"{self.shard_id}/{self.config_epoch}/{self.ancestry}"
 
 
-class Drains(frozenset[Drain]):
+def receipt_of(handoff: Handoff) -> Drain:
+    """Return the *receipt* of a migration: the record that its target has finished it without the source.
+
+    It has the migration's name in the place of a shard ID, so no release takes it for the drain of a shard.
+    """
+    return Drain(handoff.name, handoff.epoch, "")
+
+
+class Drains(tuple[Drain, ...]):
+    """Records, newest first. Their epochs cannot order them, because a source takes no new epoch."""
+
     @cached_property
     def shard_ids(self) -> frozenset[str]:
         return frozenset(drain.shard_id for drain in self)
 
+    def merge(self, other: Drains) -> Drains:
+        """Return the union. The records that `other` lists before any of ours count as the newest."""
+        known = set(self)
+        newest = takewhile(lambda drain: drain not in known, other)
+        return Drains(dict.fromkeys((*newest, *self, *other)))
+
     def __str__(self) -> str:
-        return "+".join(map(str, sorted(self)))
+        return "+".join(map(str, self))
 
     def encode(self) -> bytes:
         return str(self).encode()
@@ -54,10 +65,7 @@ def parse_drains(text: str) -> Drains:
 
 
 def _parse_drain(text: str) -> Drain:
-    shard_id, epoch, extent = text.split("/")
-    if extent.startswith(_SLOTS_PREFIX):
-        slots = parse_ranges(extent.removeprefix(_SLOTS_PREFIX))
-        return Drain(parse_id(shard_id), parse_number(epoch), "", slots)
-    if not ANCESTRY_SYNTAX.fullmatch(extent):
-        raise ValueError(f"{extent[:50]!r} is not a valid ancestry")
-    return Drain(parse_id(shard_id), parse_number(epoch), extent)
+    shard_id, epoch, ancestry = text.split("/")
+    if not ANCESTRY_SYNTAX.fullmatch(ancestry):
+        raise ValueError(f"{ancestry[:50]!r} is not a valid ancestry")
+    return Drain(parse_id(shard_id), parse_number(epoch), ancestry)

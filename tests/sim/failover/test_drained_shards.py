@@ -6,7 +6,7 @@ from copy import copy
 
 import pytest
 
-from shoal.cluster.slot_owners import drained_shards
+from shoal.cluster.slot_owners import drain_gossip
 from shoal.cluster.state import drain_records
 from tests.sim.durable.durable_shard import cut_replication
 from tests.sim.failover.restarts import fill, kept_key_counts, restart_empty_and_serve, stop
@@ -105,8 +105,16 @@ def test_only_the_latest_records_are_kept_if_no_node_needs_them():
     receiver.kill()
     receiver.start()
     cluster.run(3000)
-    count = drained_shards.MAX_RETAINED_BYTES // len(str(records[0]))
-    assert sender.view.drains == receiver.view.drains == set(records[-count:])
+    count = drain_gossip.MAX_RETAINED_BYTES // len(str(records[0]))
+    assert sender.view.drains == receiver.view.drains == tuple(records[:count])
+    newest = drain_records.Drain("0" * 40, 1, "a" * 100)
+    sender.view.drains = drain_records.Drains([newest, *sender.view.drains])
+    receiver.kill()
+    receiver.start()
+    cluster.run(3000)
+    assert sender.view.drains == receiver.view.drains == (newest, *records[: count - 1])
+    cluster.ask(receiver, "CLUSTER", "RESET")
+    assert not receiver.view.drains
 
 
 def test_the_deleted_keys_do_not_return_from_the_files_of_a_node_that_stays_a_primary():

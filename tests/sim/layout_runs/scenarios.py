@@ -61,8 +61,8 @@ def drain_without_primary(fleet: Fleet) -> tuple[Node, Node]:
     return primary, successor
 
 
-def without_successor(fleet: Fleet) -> Node:
-    """Returns a forgotten primary with the only copy of a key. Its slots were given to another shard."""
+def give_up_shard(fleet: Fleet) -> tuple[Node, Node]:
+    """Returns a forgotten replica and primary with the only copies of a key. Another shard has the slots."""
     primary, heir = fleet.owner_of(0), fleet.owner_of(8000)
     fleet.ask(primary, "SET", tag_of(0), "value")
     fleet.run(LONG_MS)
@@ -73,6 +73,11 @@ def without_successor(fleet: Fleet) -> Node:
     fleet.ask(heir, "CLUSTER", "BUMPEPOCH")
     fleet.ask(heir, "CLUSTER", "ADDSLOTS", *slots)
     fleet.run(LONG_MS)
+    return lost
+
+
+def without_successor(fleet: Fleet) -> Node:
+    _, primary = give_up_shard(fleet)
     fleet.restart(primary)
     fleet.run(2 * LONG_MS)
     return primary

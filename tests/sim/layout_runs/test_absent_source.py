@@ -3,6 +3,7 @@
 import pytest
 
 from shoal.cluster.settings import Layout
+from tests.sim.failover.restarts import kept_key_counts
 from tests.sim.layout_runs.fleet import Fleet
 from tests.sim.layout_runs.scenarios import DURABLE, LONG_MS, replica_of, spares, three_shards
 from tests.sim.migration.absent_source import lose_source_after_grant, move_on
@@ -83,13 +84,26 @@ def test_a_forgotten_source_that_returns_with_its_replica_keeps_no_key_for_a_rep
     source.start()
     fleet.run(3 * LONG_MS)
     assert len(fleet.owner_of(0).view.nodes) == 8
+    assert not kept_key_counts(source)
     assert_no_repair_restores_the_key(fleet)
 
 
 @pytest.mark.parametrize("directives", [{}, DURABLE], ids=["default", "durable"])
-def test_the_replica_of_a_forgotten_source_is_not_elected_to_keep_its_keys(directives):
+def test_the_replica_of_a_forgotten_source_keeps_no_key_for_a_repair(directives):
     fleet, _, replica = delete_key_after_forgetting_the_source(directives)
     replica.start()
     fleet.run(3 * LONG_MS)
     assert replica.id in fleet.owner_of(0).view.nodes
+    assert_no_repair_restores_the_key(fleet)
+
+
+def test_a_forgotten_source_does_not_wait_for_a_target_that_is_gone_too():
+    fleet, source, _ = delete_key_after_forgetting_the_source({})
+    target = fleet.owner_of(10)
+    target.kill()
+    fleet.add()
+    fleet.run_until(lambda: target.id not in fleet.owner_of(0).view.nodes, "it is forgotten")
+    source.start()
+    fleet.run(3 * LONG_MS)
+    assert not source.view.handoffs
     assert_no_repair_restores_the_key(fleet)

@@ -7,6 +7,7 @@ from tests.sim.failover.restarts import kept_key_counts
 from tests.sim.layout_runs.scenarios import (
     LONG_MS,
     drain_without_primary,
+    give_up_shard,
     replica_of,
     three_shards,
     without_successor,
@@ -45,6 +46,18 @@ def test_it_deletes_its_keys_and_rejoins_even_if_its_drained_successor_is_gone()
     assert primary.id in fleet.owner_of(0).view.nodes
     assert fleet.ask(primary, "DBSIZE") == 0
     assert not kept_key_counts(primary)
+
+
+def test_its_replica_does_not_bring_it_back():
+    fleet = three_shards()
+    replica, primary = give_up_shard(fleet)
+    primary.start()
+    replica.start()
+    fleet.run(3 * LONG_MS)
+    assert len(fleet.owner_of(0).view.nodes) == 4
+    assert "as long as its primary does" in fleet.info(replica)["cluster_layout_obstacle"]
+    fleet.ask(primary, "FLUSHALL")
+    fleet.run_until(lambda: len(fleet.owner_of(0).view.nodes) == 6, "both rejoin")
 
 
 def test_an_operator_can_bring_it_back_with_its_keys():

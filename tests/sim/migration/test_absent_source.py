@@ -46,32 +46,30 @@ def test_the_commands_of_why_end_the_wait_for_a_source_that_is_gone(slot_counts,
     assert cluster.owner_of(0) is third
 
 
-def bring_back(cluster, source, target, third):
-    """Remove the source as `shoal why` says, move the slots on, and then add the source again and repair."""
-    while source.id in target.view.nodes:
+@pytest.mark.parametrize("slot_counts", [(), LAST_SLOTS], ids=["some slots", "its last slots"])
+@pytest.mark.parametrize("gives_up_slots", [False, True], ids=["forgotten", "removed"])
+def test_a_forgotten_source_deletes_just_the_keys_that_it_has_handed_over(gives_up_slots, slot_counts):
+    cluster = Move((0, 0, 0), slot_counts=slot_counts, appendonly=True, cluster_require_full_coverage=False)
+    source, target, third = (shard[0] for shard in cluster.shards)
+    cluster.ask(cluster.owner_of(100), "SET", tag_of(100), "only copy")
+    lose_source_after_grant(cluster, source, target)
+    assert cluster.ask(target, "DEL", KEY) == 1
+    while gives_up_slots and source.id in target.view.nodes:
         assert run_remedy(cluster, target) == 0
         cluster.run(NODE_TIMEOUT_MS)
+    cluster.ask_all(target, [("CLUSTER", "FORGET", source.id)])
+    cluster.run(NODE_TIMEOUT_MS)
     move_on(cluster, target, third)
+    assert cluster.owner_of(0) is third
     cluster.run(60_000)
     source.start()
+    cluster.run(NODE_TIMEOUT_MS)
     cluster.ask(target, "CLUSTER", "MEET", *source.address)
     cluster.run(4 * NODE_TIMEOUT_MS)
     assert run_tool(cluster, "fix", "--yes", first=target)[0] == 0
-
-
-def test_a_forgotten_source_sets_the_keys_of_its_last_slots_aside():
-    cluster, *nodes = delete_key_without_source(slot_counts=LAST_SLOTS)
-    bring_back(cluster, *nodes)
     assert cluster.ask(cluster.owner_of(0), "GET", KEY) is None
-    assert len(kept_key_counts(cluster.source)) == 1
-
-
-def test_a_forgotten_source_still_offers_the_only_copies_of_its_other_slots():
-    cluster = Move((0, 0, 0), appendonly=True, cluster_require_full_coverage=False)
-    cluster.ask(cluster.source, "SET", tag_of(100), "only copy")
-    lose_source_after_grant(cluster, cluster.source, cluster.target)
-    bring_back(cluster, cluster.source, cluster.target, cluster.shards[2][0])
     assert cluster.ask(cluster.owner_of(100), "GET", tag_of(100)) == "only copy"
+    assert not kept_key_counts(source)
 
 
 def test_a_source_keeps_no_key_if_its_successor_has_finished_the_drain_and_is_down():
