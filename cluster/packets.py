@@ -87,6 +87,8 @@ def receive(context: MachineContext, event: MessageReceived) -> None:
         _on_ping(context, event, message, link, sender)
     elif sender is not None:
         _on_other(context, event, header, link, sender)
+    elif isinstance(message, Module) and message.module == drain_records.MODULE_ID:
+        drain_gossip.receive_in_handshake(context, link, message.payload)
 
 
 def _on_introduction(

@@ -40,6 +40,12 @@ def receive(context: Context, payload: bytes) -> None:
     _merge(context, drains)
 
 
+def receive_in_handshake(context: Context, link: Link, payload: bytes) -> None:
+    """Adopt the records of a node that we are meeting. They precede the PONG that tells us who it is."""
+    if link.node is not None and link.node.handshake:
+        receive(context, payload)
+
+
 def spread(context: Context) -> None:
     """Drop obsolete records, and repeat those that a node needs. Runs periodically."""
     if context.view.drains:
@@ -88,7 +94,7 @@ def _first_that_fit(drains: Iterable[Drain]) -> set[Drain]:
     fitting = set()
     size = 0
     for drain in drains:
-        size += len(str(drain))
+        size += len(f"{drain}+")
         if size > MAX_RETAINED_BYTES:
             break
         fitting.add(drain)

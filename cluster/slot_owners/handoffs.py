@@ -255,9 +255,9 @@ def _advance_source(context: SlotContext, handoff: Handoff) -> None:
 
 
 def _claimed_by_target(view: ClusterView, handoff: Handoff) -> int:
-    """Return the slots of an export that its target has claimed. With a receipt, they may have moved on."""
+    """Return the slots of an export that our view gives to its target, or with a receipt to anyone else."""
     if has_receipt(view, handoff):
-        return handoff.slots & ~own_shard(view).slots
+        return handoff.slots & view.assigned_bits & ~own_shard(view).slots
     return handoff.slots & peer_shard(view, handoff).slots
 
 

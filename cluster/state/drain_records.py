@@ -29,7 +29,7 @@ class Drain(NamedTuple):
 
 
 def receipt_of(handoff: Handoff) -> Drain:
-    """Return the *receipt* of a migration: the record that its target has finished it without the source.
+    """Return a *handoff receipt*: the record that a target has finished its migration without the source.
 
     It has the migration's name in the place of a shard ID, so no release takes it for the drain of a shard.
     """
@@ -37,7 +37,7 @@ def receipt_of(handoff: Handoff) -> Drain:
 
 
 class Drains(tuple[Drain, ...]):
-    """Records, newest first. Their epochs cannot order them, because a source takes no new epoch."""
+    """Records, with the last to arrive first. Their epochs tell no age, because a source takes none."""
 
     @cached_property
     def shard_ids(self) -> frozenset[str]:

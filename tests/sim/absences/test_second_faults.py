@@ -28,7 +28,7 @@ def is_source_in_doubt(context, handoff):
     return outdated_handoffs._source_says(context, handoff, MessageFlag.EXPORT_IN_DOUBT)
 
 
-@pytest.mark.parametrize("seed", [9, 13])
+@pytest.mark.parametrize("seed", [10, 13])
 def test_the_word_of_a_replaced_source_does_not_count(seed):
     story = Story(seed, (3, 0), replicas_migrate=True)
     story.interrupt(story.source.kill, story.target.kill, at="accepted")

@@ -105,7 +105,7 @@ def test_only_the_latest_records_are_kept_if_no_node_needs_them():
     receiver.kill()
     receiver.start()
     cluster.run(3000)
-    count = drain_gossip.MAX_RETAINED_BYTES // len(str(records[0]))
+    count = drain_gossip.MAX_RETAINED_BYTES // len(f"{records[0]}+")
     assert sender.view.drains == receiver.view.drains == tuple(records[:count])
     newest = drain_records.Drain("0" * 40, 1, "a" * 100)
     sender.view.drains = drain_records.Drains([newest, *sender.view.drains])

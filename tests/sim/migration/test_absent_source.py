@@ -72,6 +72,49 @@ def test_a_forgotten_source_deletes_just_the_keys_that_it_has_handed_over(gives_
     assert not kept_key_counts(source)
 
 
+def forget(cluster, node):
+    for member in cluster.alive:
+        cluster.ask_all(member, [("CLUSTER", "FORGET", node.id)])
+    cluster.run(NODE_TIMEOUT_MS)
+
+
+@pytest.mark.parametrize("source_meets", [False, True])
+def test_a_forgotten_source_gets_the_receipt_from_an_owner_that_it_never_knew(source_meets):
+    cluster, source, target, third = delete_key_without_source()
+    forget(cluster, source)
+    owner = cluster.add_node("10.0.9.1")
+    cluster.ask(target, "CLUSTER", "MEET", *owner.address)
+    cluster.run(2 * NODE_TIMEOUT_MS)
+    move_on(cluster, target, owner)
+    cluster.network.cut([source.host], [target.host, third.host])
+    source.start()
+    cluster.run(NODE_TIMEOUT_MS)
+    inviter, guest = (source, owner) if source_meets else (owner, source)
+    cluster.ask(inviter, "CLUSTER", "MEET", *guest.address)
+    cluster.run(4 * NODE_TIMEOUT_MS)
+    assert source.view.slot_owner[0].id == owner.id
+    assert not len(source.server.keyspace)
+
+
+def test_a_forgotten_source_resumes_only_the_slots_that_its_lost_target_has_not_passed_on():
+    cluster = Move((0, 0, 0), appendonly=True, cluster_require_full_coverage=False, cluster_blacklist_ttl=2)
+    source, target, third = (shard[0] for shard in cluster.shards)
+    cluster.ask(source, "SET", tag_of(7), "only copy")
+    lose_source_after_grant(cluster, source, target)
+    forget(cluster, source)
+    cluster.ask(target, "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", 0, 4, "NODE", third.id)
+    cluster.run(2 * NODE_TIMEOUT_MS)
+    target.kill()
+    source.start()
+    cluster.run(3 * NODE_TIMEOUT_MS)
+    forget(cluster, target)
+    cluster.ask(third, "CLUSTER", "MEET", *source.address)
+    cluster.run(6 * NODE_TIMEOUT_MS)
+    assert cluster.ask(source, "GET", tag_of(7)) == "only copy"
+    assert len(source.server.keyspace) == 1
+    assert not source.view.handoffs
+
+
 def test_a_source_keeps_no_key_if_its_successor_has_finished_the_drain_and_is_down():
     cluster, source, target, third = delete_key_without_source((1, 0, 0), LAST_SLOTS)
     move_on(cluster, target, third)

@@ -19,7 +19,7 @@ from dataclasses import replace
 import hiredis
 
 from shoal.cluster.effects import Level
-from shoal.cluster.slot_owners.handoffs import awaits_failed_source, hidden_slots
+from shoal.cluster.slot_owners.handoffs import awaits_failed_source, has_receipt, hidden_slots
 from shoal.cluster.slot_sets import ranges_to_bits, slots_of
 from shoal.cluster.state.handoff_state import Handoff, Stage
 from shoal.cluster.state.shards import peer_shard
@@ -221,13 +221,20 @@ class Completion:
             self._resume(job, handoff)
 
     def _resume(self, job: Job, handoff: Handoff) -> None:
-        """Serve the slots again, including any that a target claimed before it was lost."""
+        """Serve the slots again, including any that a target claimed before it was lost.
+
+        Those that it has passed on to another shard stay in the handoff, so that their keys are deleted.
+        """
         view = self._view
         job.decide(State.FAILED, "Connection lost before the target took the slots", ErrorCode.INTERRUPTED)
         # These are the slots that the target's shard holds in our view, or that have no owner.
         if orphaned := handoff.slots & (peer_shard(view, handoff).slots | ~view.assigned_bits):
             self._journal.claim(orphaned)
-        self._journal.drop(handoff.name)
+        passed_on = handoff.slots & ~orphaned & ~view.myself.slot_bits
+        if passed_on and has_receipt(view, handoff):
+            self._journal.write(replace(handoff, slots=passed_on))
+        else:
+            self._journal.drop(handoff.name)
 
     def _ask(self, job: Job, handoff: Handoff) -> Generator[int, None, bool]:
         """Whether the target's shard will never take the slots.
