@@ -226,12 +226,15 @@ class Completion:
         Those that it has passed on to another shard stay in the handoff, so that their keys are deleted.
         """
         view = self._view
-        job.decide(State.FAILED, "Connection lost before the target took the slots", ErrorCode.INTERRUPTED)
         # These are the slots that the target's shard holds in our view, or that have no owner.
-        if orphaned := handoff.slots & (peer_shard(view, handoff).slots | ~view.assigned_bits):
+        orphaned = handoff.slots & (peer_shard(view, handoff).slots | ~view.assigned_bits)
+        passed_on = handoff.slots & ~orphaned & ~view.myself.slot_bits if has_receipt(view, handoff) else 0
+        if passed_on == handoff.slots:
+            return
+        job.decide(State.FAILED, "Connection lost before the target took the slots", ErrorCode.INTERRUPTED)
+        if orphaned:
             self._journal.claim(orphaned)
-        passed_on = handoff.slots & ~orphaned & ~view.myself.slot_bits
-        if passed_on and has_receipt(view, handoff):
+        if passed_on:
             self._journal.write(replace(handoff, slots=passed_on))
         else:
             self._journal.drop(handoff.name)
