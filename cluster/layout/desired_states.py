@@ -135,9 +135,11 @@ def _former_shards(view: ClusterView, layout: Layout) -> tuple[str, ...] | None:
         view.desired_state.former_shards is not None or view.desired_state.layout == layout
     ):
         return view.desired_state.former_shards
-    shards = sorted(node.shard_id for node in view.nodes.values() if node.owns_slots and node.shard_id)
-    is_met = len(shards) == layout.shards and view.assigned_bits == ALL_SLOTS
-    return None if is_met else tuple(shards)
+    owners = [node for node in view.nodes.values() if node.owns_slots]
+    if len(owners) == layout.shards and view.assigned_bits == ALL_SLOTS:
+        return None
+    # We lack the shard ID of an owner that has been down since we joined. Its shard then counts as new.
+    return tuple(sorted(node.shard_id for node in owners if node.shard_id))
 
 
 def count_as_new(context: LayoutContext, shard_id: str) -> None:

@@ -7,6 +7,7 @@ import pytest
 
 from shoal.cluster.settings import Layout
 from tests.sim.layout_runs.fleet import NAME, SECRET, Fleet
+from tests.sim.layout_runs.scenarios import LONG_MS, replica_of, three_shards
 from tests.sim.nodes.cluster import Cluster
 
 OLD, NEW = Layout(3, 0), Layout(3, 1)
@@ -96,3 +97,19 @@ def test_the_first_start_of_a_converted_member_with_the_directive_undoes_no_chan
         node.start()
         cluster.run(6000)
         assert {each.view.desired_state.layout for each in cluster.nodes} == {in_force}
+
+
+def test_a_node_that_has_never_met_a_primary_still_counts_its_shard_in_a_shrink():
+    fleet = three_shards(cluster_require_full_coverage=False)
+    primary = fleet.owner_of(0)
+    replica = replica_of(fleet, primary)
+    fleet.ask(replica, "CONFIG", "SET", "cluster-replica-no-failover", "yes")
+    primary.kill()
+    fleet.run(LONG_MS)
+    newcomer = fleet.add()
+    fleet.run(LONG_MS)
+    owner = newcomer.view.slot_owner[0]
+    assert (owner.id, owner.shard_id) == (primary.id, "")
+    fleet.ask(newcomer, "CONFIG", "SET", "cluster-layout", "2 1")
+    primary.start()
+    assert fleet.settle().slot_counts() == [8192, 8192]
