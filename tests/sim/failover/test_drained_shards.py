@@ -47,10 +47,6 @@ class Drain(Cluster):
         self.run_until(self.is_settled, "all nodes agree")
         assert self.ask_all(self.target, [("DEL", key) for key in KEYS[:slots]]) == [1] * slots
 
-    def forget_source(self) -> None:
-        for node in self.alive:
-            self.ask_all(node, [("CLUSTER", "FORGET", self.source.id)])
-
     def bring_back(self) -> None:
         self.away.start()
         self.run(3000)
@@ -62,7 +58,7 @@ def test_a_node_deletes_its_keys_even_if_the_drained_node_is_gone(absent, by_key
     drain = Drain(absent=absent)
     drain.move_and_delete(2, by_key=by_key)
     drain.stop(drain.source)
-    drain.forget_source()
+    drain.forget(drain.source)
     for node in (drain.target, drain.third):
         drain.stop(node)
         node.start()
@@ -84,11 +80,10 @@ def test_the_record_is_dropped_when_the_shard_has_slots_again():
 
 def test_a_node_that_was_forgotten_before_the_drain_deletes_its_keys():
     drain = Drain(cluster_blacklist_ttl=1)
-    for node in drain.alive:
-        drain.ask_all(node, [("CLUSTER", "FORGET", drain.away.id)])
+    drain.forget(drain.away)
     drain.move_and_delete(2)
     drain.stop(drain.source)
-    drain.forget_source()
+    drain.forget(drain.source)
     drain.bring_back()
     drain.ask(drain.third, "CLUSTER", "MEET", *drain.away.address)
     drain.run(3000)
@@ -145,7 +140,7 @@ def test_keys_whose_slots_were_taken_by_force_are_restored_despite_an_earlier_fa
     drain.ask_all(drain.target, [("CLUSTER", "SETSLOT", slot, "NODE", drain.target.id) for slot in (0, 1)])
     drain.run(500)
     drain.bring_back()
-    drain.forget_source()
+    drain.forget(drain.source)
     drain.nodes.remove(drain.source)
     assert run_tool(drain, "fix", "--yes")[0] == 0
     assert [drain.ask(drain.owner_of(slot), "GET", key) for slot, key in enumerate(KEYS)] == ["old", "old"]

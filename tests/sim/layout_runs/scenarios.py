@@ -68,8 +68,7 @@ def give_up_shard(fleet: Fleet) -> tuple[Node, Node]:
     fleet.run(LONG_MS)
     slots = list(slots_of(primary.view.myself.slot_bits))
     lost = kill(replica_of(fleet, primary), primary)
-    for node in fleet.alive:
-        fleet.ask_all(node, [("CLUSTER", "FORGET", each.id) for each in lost])
+    fleet.forget(*lost)
     fleet.ask(heir, "CLUSTER", "BUMPEPOCH")
     fleet.ask(heir, "CLUSTER", "ADDSLOTS", *slots)
     fleet.run(LONG_MS)

@@ -73,8 +73,7 @@ def test_a_forgotten_source_deletes_just_the_keys_that_it_has_handed_over(gives_
 
 
 def forget(cluster, node):
-    for member in cluster.alive:
-        cluster.ask_all(member, [("CLUSTER", "FORGET", node.id)])
+    cluster.forget(node)
     cluster.run(NODE_TIMEOUT_MS)
 
 

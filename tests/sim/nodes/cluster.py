@@ -144,6 +144,11 @@ class Cluster:
             raise reply
         return reply
 
+    def forget(self, *nodes: Node) -> None:
+        """Send CLUSTER FORGET for these nodes to every living one. Some may not know them."""
+        for member in self.alive:
+            self.ask_all(member, [("CLUSTER", "FORGET", node.id) for node in nodes])
+
     # --- looking inside ----------------------------------------------------------------------------
 
     @property
