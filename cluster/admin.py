@@ -39,7 +39,7 @@ from shoal.cluster.machine_context import MachineContext
 from shoal.cluster.membership import feigning, forgetting, links, removal
 from shoal.cluster.replacement import newcomer
 from shoal.cluster.sentinel import requested_failover
-from shoal.cluster.slot_owners import epochs, handoffs, own_role, setslot
+from shoal.cluster.slot_owners import drained_shards, epochs, handoffs, own_role, setslot
 from shoal.cluster.slot_sets import ALL_SLOTS, ranges_to_bits, slots_of
 from shoal.cluster.slots import slot_ranges
 from shoal.cluster.state.context import AdminError, Context, Election
@@ -253,6 +253,7 @@ def _add_slots(context: Context, slots: Iterable[int]) -> None:
     handoffs.refuse_if_migrating(context, bits)
     for slot in slots_of(bits & context.view.importing_bits):
         context.view.mark_importing(slot, None)
+    drained_shards.supersede_drain(context)
     context.view.assign(bits, context.myself)
     context.changed(announce=True)
     context.persist(fsync=True)

@@ -18,7 +18,7 @@ Why it ends: that node leaves the shard, or syncs with its primary.
 from __future__ import annotations
 
 from shoal.cluster.effects import Level, PrepareDiscard, ResetDataset
-from shoal.cluster.slot_owners import drain_gossip, handoffs, own_role
+from shoal.cluster.slot_owners import drain_gossip, epochs, handoffs, own_role
 from shoal.cluster.slot_owners.context import SlotContext
 from shoal.cluster.slots import SLOT_COUNT
 from shoal.cluster.state.context import Context
@@ -39,9 +39,9 @@ def record_own_drain(context: Context) -> None:
 
 
 def record_inherited_drain(context: Context) -> None:
-    """Record the drain if this primary was elected only to delete its shard's copy of the last slots.
+    """Record the drain if this primary has begun to delete its shard's copy of the last slots.
 
-    It was a replica when the target claimed them, and its predecessor may have missed that.
+    It could not do so at the target's claim if it was a replica then, or had to save the keys aside first.
     """
     view = context.view
     me = context.myself
@@ -51,6 +51,17 @@ def record_inherited_drain(context: Context) -> None:
     recorded = ((drain.shard_id, drain.config_epoch) for drain in view.drains)
     if view.handoffs and is_trimming and (me.shard_id, me.config_epoch) not in recorded:
         record_own_drain(context)
+
+
+def supersede_drain(context: Context) -> None:
+    """Take a new config epoch before an operator gives this drained primary a slot.
+
+    Only a greater epoch shows that the shard's next keys are newer than the record of its drain.
+    """
+    me = context.myself
+    own_drains = (drain for drain in context.view.drains if drain.shard_id == me.shard_id)
+    if not me.slot_count and any(drain.config_epoch >= me.config_epoch for drain in own_drains):
+        epochs.set_own(context, epochs.next_epoch(context))
 
 
 # The node that was away

@@ -10,6 +10,7 @@ from shoal.cluster.slot_owners import drain_gossip
 from shoal.cluster.state import drain_records
 from tests.sim.durable.durable_shard import cut_replication
 from tests.sim.failover.restarts import fill, kept_key_counts, restart_empty_and_serve, stop
+from tests.sim.migration.move import Move
 from tests.sim.nodes.cluster import Cluster, tag_of
 from tests.sim.nodes.node import Node
 from tests.sim.nodes.tool import run_tool
@@ -76,6 +77,61 @@ def test_the_record_is_dropped_when_the_shard_has_slots_again():
     assert all(node.view.drains for node in drain.alive)
     drain.ask(drain.target, "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", 0, 1, "NODE", drain.source.id)
     drain.run_until(lambda: not any(node.view.drains for node in drain.alive), "the record is dropped")
+
+
+@pytest.mark.parametrize("command", ["ADDSLOTS", "SETSLOT"])
+def test_a_record_does_not_apply_to_the_keys_that_the_shard_gets_later(command):
+    cluster = Cluster(1, (0, 0, 0), (2, 8000, 8382), appendonly=True, cluster_allow_replica_migration=False)
+    primary, target, _ = cluster.nodes
+    drain_into(cluster, primary, target)
+    for node in cluster.alive:
+        cluster.ask(node, "CLUSTER", "DELSLOTS", 16000)
+    cluster.ask(primary, "CLUSTER", command, 16000, *(("NODE", primary.id) if command == "SETSLOT" else ()))
+    replica = cluster.add_node("10.0.9.1")
+    cluster.ask(target, "CLUSTER", "MEET", *replica.address)
+    cluster.run(3000)
+    cluster.ask(replica, "CLUSTER", "REPLICATE", primary.id)
+    cluster.run_until(cluster.is_settled, "the replica has synced")
+    assert cluster.ask_all(primary, [("SET", tag_of(16000), "only copy"), ("WAIT", 1, 0)]) == ["OK", 1]
+    cluster.run(2000)
+    replica.kill()
+    primary.kill()
+    cluster.ask(target, "CLUSTER", "BUMPEPOCH")
+    cluster.ask(target, "CLUSTER", "SETSLOT", 16000, "NODE", target.id)
+    replica.start()
+    cluster.ask(replica, "CONFIG", "SET", "cluster-allow-replica-migration", "yes")
+    cluster.run(8000)
+    assert replica.server.keyspace.databases[0].count_belonging(16000) == 1
+
+
+def test_a_drained_primary_takes_no_slot_from_its_owner_without_an_import():
+    drain = Drain(cluster_allow_replica_migration=False)
+    drain.move_and_delete(2)
+    drain.ask(drain.source, "CLUSTER", "SETSLOT", 0, "NODE", drain.source.id)
+    drain.run(3000)
+    assert drain.owner_of(0) is drain.target
+
+
+def test_a_replica_is_not_elected_for_a_migration_that_has_ended_before_the_drain():
+    """It would then be a primary with the other slot's outdated key, which a repair brings back."""
+    cluster = Move(
+        (1, 0, 0), slot_counts=(11, 8000, 8373), appendonly=True, cluster_allow_replica_migration=False
+    )
+    (source, replica), _, (third,) = cluster.shards
+    cluster.ask(source, "SET", tag_of(10), "old")
+    cluster.hold_in_handoff()
+    assert replica.view.handoffs
+    replica.kill()
+    cluster.network.heal()
+    cluster.run_until(cluster.is_settled, "the migration ends")
+    cluster.ask(source, "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", 10, 10, "NODE", third.id)
+    cluster.run_until(lambda: not source.view.myself.slot_count and cluster.is_settled(), "it is drained")
+    assert cluster.ask(third, "DEL", tag_of(10)) == 1
+    source.kill()
+    replica.start()
+    cluster.run(15_000)
+    assert replica.view.myself.is_replica
+    assert not replica.view.handoffs
 
 
 def test_a_node_that_was_forgotten_before_the_drain_deletes_its_keys():
