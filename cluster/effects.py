@@ -105,6 +105,8 @@ class PrepareDiscard:
     """Save the keys aside and report their loss, so that `Dataset.may_discard` holds. Repeated until then."""
 
     drain: Drain
+    slots: int | None = None
+    """If the record is a handoff receipt, the slots of that handoff. Otherwise all keys go."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -19,7 +19,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from shoal.cluster.bus.messages import Header
-from shoal.cluster.effects import PersistConfig
+from shoal.cluster.effects import PersistConfig, PrepareDiscard
 from shoal.cluster.events import ClaimSlots, DropHandoff, HandoffEvent, HandoffsCopied, SaveHandoff
 from shoal.cluster.health import cluster_state
 from shoal.cluster.membership import pings
@@ -250,8 +250,22 @@ def _advance_source(context: SlotContext, handoff: Handoff) -> None:
             _save(context, handoff)
         elif _exclude_reassigned(context, handoff):
             return
-    if _has_moved(view, handoff) and not _uninformed(context, handoff):
+    if not _has_moved(view, handoff) or _uninformed(context, handoff):
+        return
+    if _must_keep_copy(context, handoff):
+        context.emit(PrepareDiscard(receipt_of(handoff), handoff.slots))
+    else:
         _save(context, replace(handoff, stage=Stage.TRIMMING))
+
+
+def _must_keep_copy(context: Context, handoff: Handoff) -> bool:
+    """Whether the source has yet to save its keys aside, because it deletes them for a receipt.
+
+    A receipt shows that the target got the keys. That may be long ago, and the target may have lost them.
+    """
+    if not has_receipt(context.view, handoff) or context.dataset.may_discard(receipt_of(handoff)):
+        return False
+    return any(map(context.dataset.count_keys_in_slot, slots_of(handoff.slots)))
 
 
 def _claimed_by_target(view: ClusterView, handoff: Handoff) -> int:

@@ -230,6 +230,8 @@ def _on_slots_lost(context: SlotContext, claimant: Node, lost: int, *, were_migr
         return
     if handoffs.slots_in_stages(view, Stage.ARRIVING, Stage.ACCEPTED):
         return
+    if any(handoffs.has_receipt(view, handoff) for handoff in view.handoffs.values()):
+        return  # a full sync would delete the keys before they are saved aside
     was_handed_off = lost != not_copied
     # A primary that does not serve may lack the keys only because it has restarted without them.
     if me.is_primary and (was_handed_off or were_migrating or view.state_ok) and not view.refuses_psync:

@@ -20,6 +20,7 @@ class Drain(NamedTuple):
     """The primary of `shard_id` has given up its last slot and had no keys left, at this config epoch."""
 
     shard_id: str
+    """In a handoff receipt, the migration's name instead (see `receipt_of`)."""
     config_epoch: int
     ancestry: str
     """Tells which writes that primary had. Only the server reads it (see `Dataset.ancestry`)."""
@@ -41,6 +42,7 @@ class Drains(tuple[Drain, ...]):
 
     @cached_property
     def shard_ids(self) -> frozenset[str]:
+        """The drained shards, and the migrations that have a receipt."""
         return frozenset(drain.shard_id for drain in self)
 
     def merge(self, other: Drains) -> Drains:

@@ -1,8 +1,8 @@
-"""Writes the copies that a replica keeps aside. `node/server/replication/last_copy.py` says when.
+"""Writes the copies that a node keeps aside. `node/server/replication/last_copy.py` says when.
 
 A copy is an RDB file of a dataset that is about to be deleted, but may have writes that exist nowhere else.
 Either a full sync will replace it, and `request.relation` says how the primary's data differs. Or that is
-None, and the node's shard was drained while this node was down.
+None, and the node's shard was drained while this node was down, or the migration of `request.slots` ended.
 
 A copy gets its name only when it is complete. The node never replaces or deletes one.
 """
@@ -14,6 +14,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from pathlib import Path
 
+from shoal.cluster.slot_sets import slots_of
 from shoal.cluster.state.history import Kind, error_tags
 from shoal.node.dataset.copies import CopyJob
 from shoal.node.persistence.snapshot_encoder import SnapshotEncoder
@@ -30,6 +31,7 @@ NO_PLACE = (errno.EEXIST, errno.EROFS, errno.EACCES, errno.EPERM)
 """The errors that are no fault of the disk: all names are taken, or the node may not write there."""
 
 DRAINED = "This node's shard was drained in its absence."
+MIGRATED = "A slot migration from this node has ended in its absence."
 UNTIL_FIXED = "until you make room, remove old copies or set replica-kept-copies to 0."
 
 
@@ -81,14 +83,21 @@ class KeptCopies:
 
     def begin(self, request: KeepDataset) -> None:
         """Take the snapshot now, and write it in the background."""
-        keys = len(self._server.keyspace)
+        slots = None if request.slots is None else list(slots_of(request.slots))
+        keys = self._count_keys(slots)
         try:
             path = self._free_path()
-            file = self._open()
+            file = self._open(slots)
         except OSError as error:
             self._failed(request, keys, error)
         else:
             self._start_task(lambda: self._write(request, keys, file, path))
+
+    def _count_keys(self, slots: list[int] | None) -> int:
+        keyspace = self._server.keyspace
+        if slots is None:
+            return len(keyspace)
+        return sum(sum(map(database.count_belonging, slots)) for database in keyspace.databases if database)
 
     def _free_path(self) -> Path:
         """Return the first name for a copy that is not taken. Raises OSError if all are."""
@@ -98,8 +107,8 @@ class KeptCopies:
                 return path
         raise OSError(errno.EEXIST, f"it has {len(self._paths)} copies already")
 
-    def _open(self) -> SnapshotFile:
-        """Take a snapshot of the dataset, and start the writer of its temporary file. Raises OSError."""
+    def _open(self, slots: list[int] | None) -> SnapshotFile:
+        """Take a snapshot of the dataset or of some slots, and start its file's writer. Raises OSError."""
         server = self._server
         config = server.config
         temporary = Path(config.dir) / f"{config.dbfilename}.kept-temp"
@@ -107,7 +116,12 @@ class KeptCopies:
         fields = basic_fields(server.keyspace) | provenance_fields(server.context, server.replication.history)
         file = SnapshotFile(
             SnapshotEncoder.rdb(
-                server.keyspace, fields, checksum=config.rdbchecksum, compress=config.rdbcompression
+                server.keyspace,
+                fields,
+                checksum=config.rdbchecksum,
+                compress=config.rdbcompression,
+                slots=slots,
+                with_functions=slots is None,
             ),
             self._disk,
             lambda writer_pid: temporary,
@@ -132,7 +146,10 @@ class KeptCopies:
     def _succeeded(self, request: KeepDataset, keys: int, path: Path) -> None:
         """Tell the operator where the copy is, and let the full sync or the deletion go ahead."""
         self.find()
-        if request.relation is None:
+        if request.slots is not None:
+            cause = f"{MIGRATED} If the target has lost its data since, this node has {keys} keys"
+            occasion = "it deletes them. A migration has moved them, so restore them only if they were lost"
+        elif request.relation is None:
             cause = f"{DRAINED} It has {keys} keys"
             occasion = "it deletes them"
         else:
@@ -152,7 +169,7 @@ class KeptCopies:
         reason = f"cannot keep its {keys} keys aside in {self._server.config.dir}: {error.strerror or error}"
         may_go_on = request.is_optional and error.errno in NO_PLACE
         if request.relation is None:
-            cause = f"{DRAINED} It"
+            cause = f"{DRAINED if request.slots is None else MIGRATED} It"
             outcome = "It deletes them." if may_go_on else f"It does not delete them {UNTIL_FIXED}"
         else:
             cause = f"The primary's data is {request.relation} this replica's, which"

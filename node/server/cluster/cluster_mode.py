@@ -234,7 +234,7 @@ class ClusterMode:
         self._wait_for_loading_replicas()
         self._context.effects += self._step(event)
         self.outage.update()
-        if self.view.myself.shard_id not in self.view.drains.shard_ids:  # no keys need saving aside
+        if self.view.drains.shard_ids.isdisjoint((self.view.myself.shard_id, *self.view.handoffs)):
             self._replication.last_copy.end_discard()
         self._host_problems.check(self.save_error)  # records disk errors and clock jumps for CLUSTER EVENTS
         # The machine may have asked whether a primary would let this node replicate.
@@ -421,8 +421,8 @@ class ClusterMode:
                 self._primary_id = node
                 self.update_gates()  # paused clients resume before TopologyChanged, and may have reads queued
                 self._replication.follow_primary(host, port)
-            case PrepareDiscard(drain):
-                self._replication.last_copy.prepare_discard(drain)  # saves the keys aside before they go
+            case PrepareDiscard(drain, slots):
+                self._replication.last_copy.prepare_discard(drain, slots)
             case ReconnectToPrimary():
                 if (link := self._replication.primary_link) is not None and link.opened_ms is not None:
                     link.drop("reconnecting to rule out a restart of the primary")

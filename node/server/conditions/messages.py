@@ -201,8 +201,11 @@ def loading_replica(server: ServerParts, cluster: ClusterMode) -> str:
 
 
 def cannot_keep_copy(server: ServerParts) -> str:
-    """Report a replica that puts off a full sync, because it cannot back up the keys that it would lose."""
-    has_failed = server.replication.last_copy.failures
+    """Report a node that puts off a deletion or a full sync, because it cannot back up the keys."""
+    last_copy = server.replication.last_copy
+    if server.gates.is_primary:
+        return "keeps outdated keys, because it cannot save them aside" if last_copy.blocks_discard else ""
+    has_failed = last_copy.failures
     return "does not sync, because it cannot save keys aside that its primary lacks" if has_failed else ""
 
 

@@ -47,7 +47,7 @@ CONDITIONS = (
         "cannot-keep-copy", Stops.ROLLOUT, messages.cannot_keep_copy,
         "Move the files *.kept-* out of its data directory, and free space there. To drop those keys instead,"
         " send it CONFIG SET replica-kept-copies 0.",
-        when=lambda g: g.is_primary_link_down),
+        when=lambda g: g.is_primary_link_down or g.is_primary),
     Condition("recovering", Stops.ROLLOUT, messages.recovering, messages.replicas_remedy),
     (NOT_IN_SYNC := Condition(
         "not-in-sync", Stops.ROLLOUT, "not in sync with the primary",

@@ -18,6 +18,8 @@ The rule:
 - If the file cannot be written, the replica keeps its data, drops the link and tries again.
 - A node whose shard was drained in its absence also saves its keys before it deletes them, unless the
   drained primary had all its writes (see `shoal.cluster.slot_owners.drained_shards`).
+- So does the source of a migration that has ended without it, for the keys of those slots. Its record is a
+  handoff receipt (see `shoal.cluster.slot_owners.handoffs`).
 Why it ends: an operator makes room, or sets `replica-kept-copies` to 0.
 
 A shard is *drained* once its primary has given away all its slots and keys. A `Drain` is the cluster's record
@@ -71,6 +73,11 @@ class LastCopy:
     @property
     def is_saving(self) -> bool:
         return self._saving is not None
+
+    @property
+    def blocks_discard(self) -> bool:
+        """Whether outdated keys stay, because `prepare_discard` could not save them."""
+        return self._discard_retry_ms is not None and self.failures > 0
 
     @property
     def _is_cache(self) -> bool:
@@ -144,7 +151,7 @@ class LastCopy:
         return self.is_redirected or cluster.has_data_of_another_shard
 
     def may_discard(self, drain: Drain) -> bool:
-        """Whether the keys of a drained shard may be deleted.
+        """Whether the keys that a record shows to be outdated may be deleted.
 
         They may if the drained primary had all our writes, or if `prepare_discard` has finished.
         """
@@ -157,27 +164,39 @@ class LastCopy:
         drained = Snapshot(segments[-1].replid, segments[-1].end, {ANCESTRY: ancestry})
         return self._lost_writes.has_all_writes(drained)
 
-    def prepare_discard(self, drain: Drain) -> None:
-        """Take the next step before the keys of a drained shard go: save them, or then report them."""
+    def prepare_discard(self, drain: Drain, slots: int | None) -> None:
+        """Take the next step before outdated keys go: save them, or then report them.
+
+        With `slots`, the record is a handoff receipt, and concerns only the keys of those slots.
+        """
         context = self._context
         if self.is_saving or drain == self._reported_drain:
             return
         cause = drain.shard_id, drain.config_epoch  # not the offset, which expiries still advance
         now_ms = context.keyspace.steady_ms
         if cause == self._saved or not context.config.replica_kept_copies:
-            self._lost_writes.report_drain()
+            if slots is None:
+                self._release_dataset(is_saved=cause == self._saved)
+            else:
+                self._lost_writes.report_receipt(slots)
+                self._saved = None
             self._reported_drain = drain
-            self.has_placed_data = False
-            if cause == self._saved:  # a full sync that follows needs no second copy
-                self._saved = self._history.replid, self._history.offset
-            self.failures = 0
+            self.end_discard()
         elif self._discard_retry_ms is None or now_ms >= self._discard_retry_ms:
             self._discard_retry_ms = now_ms + DISCARD_RETRY_MS
             self._saving = cause
-            context.effects.append(KeepDataset(self._is_cache, relation=None))
+            context.effects.append(KeepDataset(self._is_cache, relation=None, slots=slots))
+
+    def _release_dataset(self, *, is_saved: bool) -> None:
+        """Report that all keys of a drained shard go."""
+        self._lost_writes.report_drain()
+        self.has_placed_data = False
+        self.failures = 0
+        if is_saved:  # a full sync that follows needs no second copy
+            self._saved = self._history.replid, self._history.offset
 
     def end_discard(self) -> None:
-        """Forget the attempts of `prepare_discard`, because no record of its drain is left."""
+        """Forget the attempts of `prepare_discard`, because it has finished or its record is gone."""
         if self._discard_retry_ms is not None and not self.is_saving:
             self._discard_retry_ms = None
             self.failures = 0

@@ -104,6 +104,12 @@ class LostWrites:
         reason = "its shard was drained in its absence, by a primary that may have lacked some of its writes"
         self._publish(f"discards all its keys ({keys}), because {reason}", Tag.MAY_DISCARD)
 
+    def report_receipt(self, slots: int) -> None:
+        """Give notice that the keys of these slots go, because their migration has ended without us."""
+        self._notify(
+            f"deletes its keys of {slots.bit_count()} slots, whose migration has ended in its absence"
+        )
+
     def report_abandoned_copy(self, *, was_primary: bool) -> None:
         """Say how many keys this replica has as it leaves a shard that may lack some of its writes."""
         keys = len(self._context.keyspace)

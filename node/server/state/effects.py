@@ -63,7 +63,9 @@ class KeepDataset:
     is_optional: bool
     """Whether the keys may be deleted if there is no place for the file."""
     relation: str | None = "unrelated to"
-    """What the primary's data is, compared with ours. None if the cause is a drain, not a full sync."""
+    """What the primary's data is, compared with ours. None if the cause is not a full sync."""
+    slots: int | None = None
+    """The slots to save, if the cause is a handoff receipt. Otherwise all keys are saved."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,10 +1,12 @@
 """A source that has missed the target's claim learns of it before the slots can move on."""
 
+from copy import copy
+
 import pytest
 
 from tests.sim.conditions.asking import run_remedy
 from tests.sim.durable.durable_shard import SNAPSHOTS, shut_down
-from tests.sim.failover.restarts import kept_key_counts
+from tests.sim.failover.restarts import fill, kept_key_counts, restart_empty_and_serve
 from tests.sim.migration.absent_source import COUNTER, lose_source_after_grant, move_on
 from tests.sim.migration.move import KEY, Move
 from tests.sim.nodes.cluster import NODE_TIMEOUT_MS, tag_of
@@ -69,7 +71,7 @@ def test_a_forgotten_source_deletes_just_the_keys_that_it_has_handed_over(gives_
     assert run_tool(cluster, "fix", "--yes", first=target)[0] == 0
     assert cluster.ask(cluster.owner_of(0), "GET", KEY) is None
     assert cluster.ask(cluster.owner_of(100), "GET", tag_of(100)) == "only copy"
-    assert not kept_key_counts(source)
+    assert kept_key_counts(source) == [len((KEY, COUNTER))]
 
 
 def forget(cluster, node):
@@ -112,6 +114,108 @@ def test_a_forgotten_source_resumes_only_the_slots_that_its_lost_target_has_not_
     assert cluster.ask(source, "GET", tag_of(7)) == "only copy"
     assert len(source.server.keyspace) == 1
     assert not source.view.handoffs
+
+
+def lose_target_after_its_receipt(fate, slot_counts=(), **directives):
+    """Return the cluster, its source and its third node. The stopped source has the only copy of KEY."""
+    directives |= {"cluster_require_full_coverage": False, "cluster_blacklist_ttl": 2}
+    cluster = Move((0, 0, 0, 0), slot_counts=slot_counts, appendonly=True, **directives)
+    source, target, third, _ = (shard[0] for shard in cluster.shards)
+    cluster.ask(cluster.owner_of(100), "SET", tag_of(100), "stays")
+    lose_source_after_grant(cluster, source, target)
+    forget(cluster, source)
+    if fate == "passes empty slots on":
+        restart_empty_and_serve(cluster, target)
+        move_on(cluster, target, third)
+    else:
+        target.kill()
+    if fate == "loses its slots by force":
+        cluster.ask(third, "CLUSTER", "BUMPEPOCH")
+        cluster.ask_all(third, [("CLUSTER", "SETSLOT", slot, "NODE", third.id) for slot in range(10)])
+    cluster.run(3 * NODE_TIMEOUT_MS)
+    return cluster, source, third
+
+
+def bring_in(cluster, source, member):
+    source.start()
+    cluster.run(NODE_TIMEOUT_MS)
+    cluster.ask(member, "CLUSTER", "MEET", *source.address)
+    cluster.run(4 * NODE_TIMEOUT_MS)
+
+
+@pytest.mark.parametrize("slot_counts", [(), (10, 8000, 8000, 374)], ids=["some slots", "its last slots"])
+@pytest.mark.parametrize("fate", ["passes empty slots on", "loses its slots by force", "stays down"])
+def test_a_receipt_does_not_delete_the_only_copy(fate, slot_counts):
+    cluster, source, third = lose_target_after_its_receipt(fate, slot_counts)
+    bring_in(cluster, source, third)
+    assert not source.server.keyspace.databases[0].count_belonging(0)
+    assert kept_key_counts(source) == [len((KEY, COUNTER))]
+    assert "dump.rdb.kept-1" in str(run_tool(cluster, "why cluster", first=third)[1])
+
+
+def test_a_serving_source_saves_its_keys_instead_of_following_the_owner_of_its_last_slots():
+    """No other node has slots in its view, so it has a majority before it hears the claim."""
+    directives = {"cluster_require_full_coverage": False, "cluster_blacklist_ttl": 2}
+    cluster = Move(slot_counts=LAST_SLOTS, appendonly=True, **directives)
+    source, target, third = cluster.nodes
+    for node in cluster.nodes:
+        cluster.ask(node, "CLUSTER", "DELSLOTSRANGE", 10, 16383)
+    cluster.run(NODE_TIMEOUT_MS)
+    lose_source_after_grant(cluster, source, target)
+    forget(cluster, source)
+    fill(cluster, target, 0, 50)  # so that a full sync would not look like a loss
+    cluster.network.cut([source.host], [target.host, third.host])
+    source.start()
+    cluster.run(8000)
+    assert source.view.state_ok
+    cluster.network.heal()
+    cluster.ask(target, "CLUSTER", "MEET", *source.address)
+    cluster.run(4 * NODE_TIMEOUT_MS)
+    assert kept_key_counts(source) == [len((KEY, COUNTER))]
+    assert source.view.myself.shard_id in source.view.drains.shard_ids
+
+
+def test_a_source_with_a_receipt_keeps_its_keys_until_it_can_save_them():
+    cluster, source, third = lose_target_after_its_receipt("passes empty slots on", replica_kept_copies=1)
+    files = source.storage.files
+    files["dump.rdb.kept-1"] = copy(files["nodes.conf"])
+    bring_in(cluster, source, third)
+    assert source.server.keyspace.databases[0].count_belonging(0) == len((KEY, COUNTER))
+    assert cluster.ask(source, "GET", tag_of(100)) == "stays"
+    assert sum("It does not delete them" in line for line in cluster.log) == 1
+    assert "keeps outdated keys" in str(run_tool(cluster, "why cluster", first=third)[1])
+    del source.storage.files["dump.rdb.kept-1"]
+    cluster.run(10_000)
+    assert kept_key_counts(source) == [len((KEY, COUNTER))]
+    assert not source.view.handoffs
+    assert "keeps outdated keys" not in str(run_tool(cluster, "why cluster", first=third)[1])
+
+
+def test_a_source_that_may_keep_no_copies_says_that_it_deletes_its_keys():
+    cluster, source, third = lose_target_after_its_receipt("passes empty slots on", replica_kept_copies=0)
+    bring_in(cluster, source, third)
+    assert not source.view.handoffs
+    assert not kept_key_counts(source)
+    assert sum("deletes its keys of 10 slots" in line for line in cluster.log) == 1
+
+
+def test_a_source_reports_no_failure_if_its_lost_target_has_passed_all_slots_on():
+    """Its replica is down and not marked FAIL, so the source has to wait with the deletion."""
+    cluster = Move((1, 0, 0), appendonly=True, cluster_require_full_coverage=False, cluster_blacklist_ttl=2)
+    (source, replica), (target,), (third,) = cluster.shards
+    lose_source_after_grant(cluster, source, target, with_it=[replica])
+    cluster.forget(source, replica)
+    cluster.run(NODE_TIMEOUT_MS)
+    move_on(cluster, target, third)
+    target.kill()
+    source.start()
+    cluster.run(3 * NODE_TIMEOUT_MS)
+    forget(cluster, target)
+    cluster.ask(third, "CLUSTER", "MEET", *source.address)
+    cluster.run(4 * NODE_TIMEOUT_MS)
+    replica.start()
+    cluster.run(4 * NODE_TIMEOUT_MS)
+    assert cluster.status(source)["state"] == "success"
 
 
 def test_a_source_keeps_no_key_if_its_successor_has_finished_the_drain_and_is_down():
