@@ -61,12 +61,15 @@ def handle(context: MachineContext, request: AdminRequest) -> AnswerAdmin:
     FORGET, BUMPEPOCH and FAILOVER TAKEOVER are how an operator repairs a cluster that has lost its majority.
     So they also allow replacing the lost acceptors of the fencing table.
     """
+    had_slots = context.myself.owns_slots
     try:
         if isinstance(request, ReplacePrimary):
             return requested_failover.begin(context, _known_node(context, request.node))
         text = _execute(context, request)
     except AdminError as refusal:
         return AnswerAdmin(f"ERR {refusal}", is_error=True)
+    if context.myself.owns_slots and not had_slots:
+        drained_shards.renew_shard_id(context)
     if isinstance(request, Forget | BumpEpoch) or request == _TAKEOVER:  # these override a lost quorum
         context.acceptor_change.is_forced = True
     if request == _TAKEOVER:
@@ -253,7 +256,6 @@ def _add_slots(context: Context, slots: Iterable[int]) -> None:
     handoffs.refuse_if_migrating(context, bits)
     for slot in slots_of(bits & context.view.importing_bits):
         context.view.mark_importing(slot, None)
-    drained_shards.supersede_drain(context)
     context.view.assign(bits, context.myself)
     context.changed(announce=True)
     context.persist(fsync=True)

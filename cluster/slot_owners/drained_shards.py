@@ -18,7 +18,7 @@ Why it ends: that node leaves the shard, or syncs with its primary.
 from __future__ import annotations
 
 from shoal.cluster.effects import Level, PrepareDiscard, ResetDataset
-from shoal.cluster.slot_owners import drain_gossip, epochs, handoffs, own_role
+from shoal.cluster.slot_owners import drain_gossip, handoffs, own_role
 from shoal.cluster.slot_owners.context import SlotContext
 from shoal.cluster.slots import SLOT_COUNT
 from shoal.cluster.state.context import Context
@@ -53,15 +53,18 @@ def record_inherited_drain(context: Context) -> None:
         record_own_drain(context)
 
 
-def supersede_drain(context: Context) -> None:
-    """Take a new config epoch before an operator gives this drained primary a slot.
+def renew_shard_id(context: Context) -> None:
+    """Take a new shard ID if an operator has given this drained primary a slot without a new epoch.
 
-    Only a greater epoch shows that the shard's next keys are newer than the record of its drain.
+    The record of the drain would otherwise apply to the shard's next keys too. A new epoch would also end
+    that, but could win the slot from an owner that this node does not know of.
     """
     me = context.myself
     own_drains = (drain for drain in context.view.drains if drain.shard_id == me.shard_id)
-    if not me.slot_count and any(drain.config_epoch >= me.config_epoch for drain in own_drains):
-        epochs.set_own(context, epochs.next_epoch(context))
+    if any(drain.config_epoch >= me.config_epoch for drain in own_drains):
+        me.shard_id = context.random_id()
+        context.changed(announce=True)
+        context.persist(fsync=True)
 
 
 # The node that was away

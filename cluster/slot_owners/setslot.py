@@ -111,10 +111,6 @@ def _set_node(context: SlotContext, request: SetSlotNode) -> None:
     if view.slot_owner[slot] is me and node is not me:
         _give_away(context, slot, node, may_wait=request.may_wait)
         return
-    owner = view.slot_owner[slot]
-    # Without an import, a new epoch must not win a slot that our present one would lose.
-    if node is me and (slot in view.importing or owner is None or owner.config_epoch < me.config_epoch):
-        drained_shards.supersede_drain(context)
     view.assign(1 << slot, node)
     if node is me and slot in view.importing:
         source = view.importing[slot]

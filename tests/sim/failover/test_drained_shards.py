@@ -79,14 +79,23 @@ def test_the_record_is_dropped_when_the_shard_has_slots_again():
     drain.run_until(lambda: not any(node.view.drains for node in drain.alive), "the record is dropped")
 
 
+def assign_to_drained(cluster: Cluster, primary: Node, command: str) -> None:
+    """Give it slot 16000 without an import. The former owner has a greater epoch."""
+    for node in reversed(cluster.alive):
+        if command == "SETSLOT":
+            cluster.ask(node, "CLUSTER", "SETSLOT", 16000, "NODE", primary.id)
+        else:
+            cluster.ask(node, "CLUSTER", "DELSLOTS", 16000)
+    if command == "ADDSLOTS":
+        cluster.ask(primary, "CLUSTER", "ADDSLOTS", 16000)
+
+
 @pytest.mark.parametrize("command", ["ADDSLOTS", "SETSLOT"])
 def test_a_record_does_not_apply_to_the_keys_that_the_shard_gets_later(command):
     cluster = Cluster(1, (0, 0, 0), (2, 8000, 8382), appendonly=True, cluster_allow_replica_migration=False)
     primary, target, _ = cluster.nodes
     drain_into(cluster, primary, target)
-    for node in cluster.alive:
-        cluster.ask(node, "CLUSTER", "DELSLOTS", 16000)
-    cluster.ask(primary, "CLUSTER", command, 16000, *(("NODE", primary.id) if command == "SETSLOT" else ()))
+    assign_to_drained(cluster, primary, command)
     replica = cluster.add_node("10.0.9.1")
     cluster.ask(target, "CLUSTER", "MEET", *replica.address)
     cluster.run(3000)
@@ -104,10 +113,31 @@ def test_a_record_does_not_apply_to_the_keys_that_the_shard_gets_later(command):
     assert replica.server.keyspace.databases[0].count_belonging(16000) == 1
 
 
-def test_a_drained_primary_takes_no_slot_from_its_owner_without_an_import():
+@pytest.mark.parametrize("durable_replicas", [0, 1], ids=["default", "durable"])
+@pytest.mark.parametrize("is_away", [False, True], ids=["attached", "away"])
+def test_the_replica_of_a_drained_primary_can_take_over_its_next_slot(is_away, durable_replicas):
+    directives = {"cluster_allow_replica_migration": False, "cluster_durable_replicas": durable_replicas}
+    cluster = Cluster(1, (2, 1, 1), (2, 8000, 8382), appendonly=True, **directives)
+    (primary, *replicas), (target, _), _ = cluster.shards
+    drain_into(cluster, primary, target)
+    away = replicas if is_away else []
+    for replica in away:
+        stop(cluster, replica)
+    assign_to_drained(cluster, primary, "ADDSLOTS")
+    for replica in away:
+        replica.start()
+    cluster.run(3000)
+    assert cluster.ask_all(primary, [("SET", tag_of(16000), "new"), ("WAIT", 2, 0)]) == ["OK", 2]
+    primary.kill()
+    cluster.run(8000)
+    assert cluster.ask(cluster.owner_of(16000), "GET", tag_of(16000)) == "new"
+    assert not any(map(kept_key_counts, replicas))
+
+
+def test_a_drained_primary_takes_no_slot_from_an_owner_that_it_does_not_know_of():
     drain = Drain(cluster_allow_replica_migration=False)
     drain.move_and_delete(2)
-    drain.ask(drain.source, "CLUSTER", "SETSLOT", 0, "NODE", drain.source.id)
+    drain.ask_all(drain.source, [("CLUSTER", "DELSLOTS", 0), ("CLUSTER", "ADDSLOTS", 0)])
     drain.run(3000)
     assert drain.owner_of(0) is drain.target
 
