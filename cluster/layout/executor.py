@@ -9,7 +9,7 @@ from shoal.cluster.layout import desired_states, recovery
 from shoal.cluster.layout.context import LayoutContext
 from shoal.cluster.layout.planning.steps import Action, Step
 from shoal.cluster.membership import forgetting
-from shoal.cluster.slot_owners import own_role
+from shoal.cluster.slot_owners import handoffs, own_role
 from shoal.cluster.state.history import Kind, Note
 from shoal.cluster.state.layout_status import MAX_TEXT_LENGTH
 
@@ -20,6 +20,8 @@ MAX_BACKOFF_MS = 60_000
 def apply_with_backoff(context: LayoutContext, step: Step) -> None:
     """Apply a new step at once. Retry one that is still planned afterwards, with exponential backoff."""
     state = context.controller
+    if step.action in (Action.REPLICATE, Action.RELEASE) and not _prepare_to_leave(context):
+        return
     if step != state.last_step:
         state.last_step = step
         state.backoff_ms = MIN_BACKOFF_MS
@@ -29,6 +31,13 @@ def apply_with_backoff(context: LayoutContext, step: Step) -> None:
     state.backoff_ms = min(2 * state.backoff_ms, MAX_BACKOFF_MS)
     report(context, f"for the layout, {step}", step.slots)
     _apply(context, step)
+
+
+def _prepare_to_leave(context: LayoutContext) -> bool:
+    """Have keys saved aside that this replica has for an absent source. Returns whether it may leave now."""
+    if context.primary_link_up:
+        return True  # the source saves them
+    return all(handoffs.prepare_deletion(context, handoff) for handoff in context.view.handoffs.values())
 
 
 def _apply(context: LayoutContext, step: Step) -> None:

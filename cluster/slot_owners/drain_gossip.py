@@ -105,8 +105,9 @@ def _is_needed(context: Context, drain: Drain, nodes: Sequence[Node]) -> bool:
     """Whether a node may have an older copy. If the shard has slots again, that node will sync instead.
 
     That node itself keeps the record until then, because the owner of those slots may have changed shards.
+    A receipt is needed while we have its handoff.
     """
-    if may_have_older_copy(context, context.myself, drain):
+    if may_have_older_copy(context, context.myself, drain) or drain.shard_id in context.view.handoffs:
         return True
     if has_slots_again(drain, nodes):
         return False

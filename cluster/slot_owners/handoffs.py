@@ -250,22 +250,22 @@ def _advance_source(context: SlotContext, handoff: Handoff) -> None:
             _save(context, handoff)
         elif _exclude_reassigned(context, handoff):
             return
-    if not _has_moved(view, handoff) or _uninformed(context, handoff):
-        return
-    if _must_keep_copy(context, handoff):
-        context.emit(PrepareDiscard(receipt_of(handoff), handoff.slots))
-    else:
+    if _has_moved(view, handoff) and not _uninformed(context, handoff) and prepare_deletion(context, handoff):
         _save(context, replace(handoff, stage=Stage.TRIMMING))
 
 
-def _must_keep_copy(context: Context, handoff: Handoff) -> bool:
-    """Whether the source has yet to save its keys aside, because it deletes them for a receipt.
+def prepare_deletion(context: Context, handoff: Handoff) -> bool:
+    """Have the keys of an export with a receipt saved aside. Returns whether they may be deleted now.
 
     A receipt shows that the target got the keys. That may be long ago, and the target may have lost them.
     """
-    if not has_receipt(context.view, handoff) or context.dataset.may_discard(receipt_of(handoff)):
-        return False
-    return any(map(context.dataset.count_keys_in_slot, slots_of(handoff.slots)))
+    receipt = receipt_of(handoff)
+    if not has_receipt(context.view, handoff) or context.dataset.may_discard(receipt):
+        return True
+    if not any(map(context.dataset.count_keys_in_slot, slots_of(handoff.slots))):
+        return True
+    context.emit(PrepareDiscard(receipt, handoff.slots))
+    return False
 
 
 def _claimed_by_target(view: ClusterView, handoff: Handoff) -> int:

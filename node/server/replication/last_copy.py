@@ -64,11 +64,11 @@ class LastCopy:
         self._saving: tuple[str, int] | None = None
         """What the running save is for, in the form of `_saved`."""
         self._saved: tuple[str, int] | None = None
-        """The replication ID and offset of the last copy. After a drain, its shard and epoch instead."""
+        """The replication ID and offset of the last copy. For a `Drain`, its first two fields instead."""
         self._discard_retry_ms: int | None = None
         """While a discard is being prepared: the earliest time for the next attempt to save."""
-        self._reported_drain: Drain | None = None
-        """The drain for which `prepare_discard` has finished."""
+        self._prepared: set[Drain] = set()
+        """The records for which `prepare_discard` has finished."""
 
     @property
     def is_saving(self) -> bool:
@@ -155,7 +155,7 @@ class LastCopy:
 
         They may if the drained primary had all our writes, or if `prepare_discard` has finished.
         """
-        if drain == self._reported_drain:
+        if drain in self._prepared:
             return True
         ancestry = drain.ancestry.encode()
         segments = parse_segments(ancestry)
@@ -170,7 +170,7 @@ class LastCopy:
         With `slots`, the record is a handoff receipt, and concerns only the keys of those slots.
         """
         context = self._context
-        if self.is_saving or drain == self._reported_drain:
+        if self.is_saving or drain in self._prepared:
             return
         cause = drain.shard_id, drain.config_epoch  # not the offset, which expiries still advance
         now_ms = context.keyspace.steady_ms
@@ -180,7 +180,7 @@ class LastCopy:
             else:
                 self._lost_writes.report_receipt(slots)
                 self._saved = None
-            self._reported_drain = drain
+            self._prepared.add(drain)
             self.end_discard()
         elif self._discard_retry_ms is None or now_ms >= self._discard_retry_ms:
             self._discard_retry_ms = now_ms + DISCARD_RETRY_MS

@@ -94,6 +94,7 @@ def test_the_replica_of_a_forgotten_source_keeps_no_key_for_a_repair(directives)
     replica.start()
     fleet.run(3 * LONG_MS)
     assert replica.id in fleet.owner_of(0).view.nodes
+    assert kept_key_counts(replica) == [len((KEY, COUNTER))], "it cannot know that the target has them"
     assert_no_repair_restores_the_key(fleet)
 
 
