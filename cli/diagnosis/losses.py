@@ -38,9 +38,10 @@ def lost_keys(poll: ClusterPoll) -> Iterator[Finding]:
             evidence = [text for text in notes if ".kept-" in text]
             yield Finding(
                 "kept-copy",
-                f"{member} has kept keys aside that its primary may lack.",
+                f"{member} has kept keys aside that other nodes may lack.",
                 evidence or ["They are in its data directory, in a file such as dump.rdb.kept-1"],
-                f"To bring them back: shoal restore {poll.topology.seed} FILE. Then delete the file.",
+                f"If keys are missing: shoal restore {poll.topology.seed} FILE. That also brings back those"
+                " that clients have deleted since. Then delete the file.",
                 [member.id],
                 is_warning=True,
             )

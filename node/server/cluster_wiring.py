@@ -132,6 +132,7 @@ def _create_slot_migrations(server: Server, cluster: ClusterMode) -> None:
         server.eviction,
         server.pop_log,
         server.doubt_log,
+        server.replication.last_copy,
     )
     server.replication.on_acknowledged = server.slot_migrations.wake  # a step may await a replica's ACK
     links = server.slot_migrations.links

@@ -42,8 +42,12 @@ def kept_path(config: Config, number: int) -> Path:
 def how_to_restore(path: Path) -> str:
     return (
         f"To bring them back, run: shoal restore <primary's address> {path}."
-        " Delete the file when you no longer need it."
+        " Keys that were deleted since come back too. Delete the file when you no longer need it."
     )
+
+
+def _describe(request: KeepDataset, keys: int) -> str:
+    return f"{keys} keys" if request.slots is None else f"{keys} migrated keys"
 
 
 class KeptCopies:
@@ -147,8 +151,8 @@ class KeptCopies:
         """Tell the operator where the copy is, and let the full sync or the deletion go ahead."""
         self.find()
         if request.slots is not None:
-            cause = f"{MIGRATED} If the target has lost its data since, this node has {keys} keys"
-            occasion = "it deletes them. A migration has moved them, so restore them only if they were lost"
+            cause = f"{MIGRATED} It still has those {keys} keys"
+            occasion = "it deletes them. Restore them only if their target has lost them"
         elif request.relation is None:
             cause = f"{DRAINED} It has {keys} keys"
             occasion = "it deletes them"
@@ -161,12 +165,14 @@ class KeptCopies:
         self._log.warning(
             f"{cause}, which may be the last copy. They are kept in {path}. {how_to_restore(path)}"
         )
-        self._server.context.record(Kind.REPLICATION, f"has kept its {keys} keys in {path} before {occasion}")
+        event = f"has kept its {_describe(request, keys)} in {path} before {occasion}"
+        self._server.context.record(Kind.REPLICATION, event)
         self._server.replication.end_keeping(may_go_on=True)
 
     def _failed(self, request: KeepDataset, keys: int, error: OSError) -> None:
         """Report why there is no copy. The keys may go only if it was optional and had no place."""
-        reason = f"cannot keep its {keys} keys aside in {self._server.config.dir}: {error.strerror or error}"
+        folder = self._server.config.dir
+        reason = f"cannot keep its {_describe(request, keys)} aside in {folder}: {error.strerror or error}"
         may_go_on = request.is_optional and error.errno in NO_PLACE
         if request.relation is None:
             cause = f"{DRAINED if request.slots is None else MIGRATED} It"

@@ -4,6 +4,7 @@ from copy import copy
 
 import pytest
 
+from shoal.cluster.state.drain_records import Drain, Drains
 from tests.sim.conditions.asking import run_remedy
 from tests.sim.durable.durable_shard import SNAPSHOTS, shut_down
 from tests.sim.failover.restarts import fill, kept_key_counts, restart_empty_and_serve
@@ -183,12 +184,24 @@ def test_a_source_with_a_receipt_keeps_its_keys_until_it_can_save_them():
     assert source.server.keyspace.databases[0].count_belonging(0) == len((KEY, COUNTER))
     assert cluster.ask(source, "GET", tag_of(100)) == "stays"
     assert sum("It does not delete them" in line for line in cluster.log) == 1
-    assert "keeps outdated keys" in str(run_tool(cluster, "why cluster", first=third)[1])
+    assert "cannot-keep-copy" in str(run_tool(cluster, "why cluster", first=third)[1])
+    assert "cannot save its keys aside" in cluster.status(source)["message"]
     del source.storage.files["dump.rdb.kept-1"]
     cluster.run(10_000)
     assert kept_key_counts(source) == [len((KEY, COUNTER))]
     assert not source.view.handoffs
-    assert "keeps outdated keys" not in str(run_tool(cluster, "why cluster", first=third)[1])
+    assert "cannot-keep-copy" not in str(run_tool(cluster, "why cluster", first=third)[1])
+
+
+def test_newer_records_do_not_evict_the_receipt_of_a_source_that_has_yet_to_save_its_keys():
+    cluster, source, third = lose_target_after_its_receipt("passes empty slots on", replica_kept_copies=1)
+    files = source.storage.files
+    files["dump.rdb.kept-1"] = copy(files["nodes.conf"])
+    bring_in(cluster, source, third)
+    newer = (Drain(f"{epoch:040x}", epoch, "a" * 100) for epoch in range(100, 200))
+    source.view.drains = Drains([*newer, *source.view.drains])
+    cluster.run(4 * NODE_TIMEOUT_MS)
+    assert source.server.keyspace.databases[0].count_belonging(0) == len((KEY, COUNTER))
 
 
 def test_a_source_that_may_keep_no_copies_says_that_it_deletes_its_keys():

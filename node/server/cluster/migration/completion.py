@@ -31,6 +31,7 @@ from shoal.node.server.cluster.migration.journal import Journal
 from shoal.node.server.cluster.migration.slot_loader import delete_own_data
 from shoal.node.server.cluster.migration.snapshots import Snapshots
 from shoal.node.server.cluster.peer_links import PeerLink, PeerLinks
+from shoal.node.server.replication.last_copy import LastCopy
 from shoal.node.server.state.context import ServerContext
 from shoal.node.server.writes.pop_log import PopLog
 from shoal.node.server.writes.propagation import Propagation
@@ -38,6 +39,7 @@ from shoal.support.error_codes import ErrorCode
 from shoal.support.error_texts import KnownError
 
 TARGET_CANNOT_SAVE = "Waiting for the target, which cannot save a snapshot"
+CANNOT_KEEP_COPY = "The source cannot save its keys aside. Free disk space, and move its files *.kept-* away"
 _FINAL_STATES = (b"success", b"failed", b"cancelled")
 _match_range = re.compile(rb"(\d{1,5})(?:-(\d{1,5}))?").fullmatch
 ASK_EVERY_MS = 200
@@ -57,6 +59,7 @@ class Completion:
         links: PeerLinks,
         propagation: Propagation,
         pop_log: PopLog,
+        last_copy: LastCopy,
     ) -> None:
         self._context = context
         self._journal = journal
@@ -65,6 +68,7 @@ class Completion:
         self._links = links
         self._propagation = propagation
         self._pop_log = pop_log
+        self._last_copy = last_copy
 
     def steps(self, job: Job) -> Steps:
         """Run the stages of a migration until its handoff is gone.
@@ -95,6 +99,7 @@ class Completion:
         match handoff.stage:
             case Stage.LEAVING | Stage.GIVEN:
                 job.enter(State.GRANTED, now_ms)
+                job.disk_obstacle = CANNOT_KEEP_COPY if self._last_copy.blocks_discard else ""
                 yield from self._resume_if_refused(job, handoff)
             case Stage.ACCEPTED:
                 job.enter(State.GRANTED, now_ms)

@@ -42,6 +42,7 @@ from shoal.node.server.cluster.peer_links import PeerLinks, reply_timeout_ms
 from shoal.node.server.jobs.eviction import Eviction
 from shoal.node.server.persistence.rdb_state import RdbState
 from shoal.node.server.replay import Replay
+from shoal.node.server.replication.last_copy import LastCopy
 from shoal.node.server.state.client_state import Blocked, BlockReason
 from shoal.node.server.state.command_table import CommandTable
 from shoal.node.server.state.context import ServerContext
@@ -76,6 +77,7 @@ class SlotMigrations:
         eviction: Eviction,
         pop_log: PopLog,
         doubt_log: DoubtLog,
+        last_copy: LastCopy,
     ) -> None:
         self._context = context
         self._cluster = cluster
@@ -90,7 +92,9 @@ class SlotMigrations:
         self.links = PeerLinks(context)
         self.aborted_moves = AbortedMoves(context, cluster, self.links, self._blocked, propagation.stream)
         """The moves by key that SETSLOT NODE has aborted."""
-        self._completion = Completion(context, journal, self._snapshots, self.links, propagation, pop_log)
+        self._completion = Completion(
+            context, journal, self._snapshots, self.links, propagation, pop_log, last_copy
+        )
         self._new_loader = partial(SlotLoader, context, table, replay, propagation, doubt_log)
         self.jobs: dict[str, Job] = {}
         """By name, oldest first."""
