@@ -203,10 +203,9 @@ def loading_replica(server: ServerParts, cluster: ClusterMode) -> str:
 def cannot_keep_copy(server: ServerParts) -> str:
     """Report a node that puts off a deletion or a full sync, because it cannot back up the keys."""
     last_copy = server.replication.last_copy
-    if server.gates.is_primary:
-        text = "cannot save keys aside whose slots have moved, so it keeps them"
-        return text if last_copy.blocks_discard else ""
-    has_failed = last_copy.failures
+    if last_copy.blocks_discard:
+        return "cannot save keys aside whose slots have moved, so it keeps them"
+    has_failed = last_copy.failures and not server.gates.is_primary
     return "does not sync, because it cannot save keys aside that its primary lacks" if has_failed else ""
 
 
