@@ -39,7 +39,7 @@ from shoal.cluster.machine_context import MachineContext
 from shoal.cluster.membership import feigning, forgetting, links, removal
 from shoal.cluster.replacement import newcomer
 from shoal.cluster.sentinel import requested_failover
-from shoal.cluster.slot_owners import drained_shards, epochs, handoffs, own_role, setslot
+from shoal.cluster.slot_owners import epochs, handoffs, own_role, setslot
 from shoal.cluster.slot_sets import ALL_SLOTS, ranges_to_bits, slots_of
 from shoal.cluster.slots import slot_ranges
 from shoal.cluster.state.context import AdminError, Context, Election
@@ -61,15 +61,12 @@ def handle(context: MachineContext, request: AdminRequest) -> AnswerAdmin:
     FORGET, BUMPEPOCH and FAILOVER TAKEOVER are how an operator repairs a cluster that has lost its majority.
     So they also allow replacing the lost acceptors of the fencing table.
     """
-    had_slots = context.myself.owns_slots
     try:
         if isinstance(request, ReplacePrimary):
             return requested_failover.begin(context, _known_node(context, request.node))
         text = _execute(context, request)
     except AdminError as refusal:
         return AnswerAdmin(f"ERR {refusal}", is_error=True)
-    if context.myself.owns_slots and not had_slots:
-        drained_shards.renew_shard_id(context)
     if isinstance(request, Forget | BumpEpoch) or request == _TAKEOVER:  # these override a lost quorum
         context.acceptor_change.is_forced = True
     if request == _TAKEOVER:

@@ -53,20 +53,6 @@ def record_inherited_drain(context: Context) -> None:
         record_own_drain(context)
 
 
-def renew_shard_id(context: Context) -> None:
-    """Take a new shard ID if an operator has given this drained primary a slot without a new epoch.
-
-    The record of the drain would otherwise apply to the shard's next keys too. A new epoch would also end
-    that, but could win the slot from an owner that this node does not know of.
-    """
-    me = context.myself
-    own_drains = (drain for drain in context.view.drains if drain.shard_id == me.shard_id)
-    if any(drain.config_epoch >= me.config_epoch for drain in own_drains):
-        me.shard_id = context.random_id()
-        context.changed(announce=True)
-        context.persist(fsync=True)
-
-
 # The node that was away
 
 
@@ -134,6 +120,8 @@ def _is_newer_than_our_copy(context: Context, drain: Drain) -> bool:
     me = context.myself
     if not drain_gossip.may_have_older_copy(context, me, drain):
         return False
+    if context.dataset.has_writes_after(drain):
+        return False  # no epoch shows that if the shard got its next slots with ADDSLOTS
     primary = me.shard_primary
     is_leading = primary.is_primary and primary.is_in_shard_of(me)  # or its epoch is not our shard's
     has_newer_primary = is_leading and primary.config_epoch > drain.config_epoch

@@ -82,21 +82,29 @@ def test_the_record_is_dropped_when_the_shard_has_slots_again():
 def assign_to_drained(cluster: Cluster, primary: Node, command: str) -> None:
     """Give it slot 16000 without an import. The former owner has a greater epoch."""
     for node in reversed(cluster.alive):
-        if command == "SETSLOT":
-            cluster.ask(node, "CLUSTER", "SETSLOT", 16000, "NODE", primary.id)
-        else:
+        if command == "ADDSLOTS":
             cluster.ask(node, "CLUSTER", "DELSLOTS", 16000)
+        elif node.server.is_primary:
+            cluster.ask(node, "CLUSTER", "SETSLOT", 16000, "NODE", primary.id)
     if command == "ADDSLOTS":
         cluster.ask(primary, "CLUSTER", "ADDSLOTS", 16000)
 
 
 @pytest.mark.parametrize("command", ["ADDSLOTS", "SETSLOT"])
-def test_a_record_does_not_apply_to_the_keys_that_the_shard_gets_later(command):
-    cluster = Cluster(1, (0, 0, 0), (2, 8000, 8382), appendonly=True, cluster_allow_replica_migration=False)
-    primary, target, _ = cluster.nodes
+@pytest.mark.parametrize("restarts", [False, True], ids=["running", "restarted"])
+@pytest.mark.parametrize("replicas", [0, 1], ids=["new replica", "old replica"])
+def test_a_record_does_not_apply_to_the_keys_that_the_shard_gets_later(replicas, restarts, command):
+    directives = {"appendonly": True, "cluster_allow_replica_migration": False}
+    cluster = Cluster(1, (replicas, 0, 0), (2, 8000, 8382), **directives)
+    primary, target = cluster.shards[0][0], cluster.shards[1][0]
+    cluster.ask(primary, "SET", KEYS[0], "old")
     drain_into(cluster, primary, target)
+    if restarts:
+        primary.kill()
+        primary.start()
+        cluster.run(3000)
     assign_to_drained(cluster, primary, command)
-    replica = cluster.add_node("10.0.9.1")
+    replica = cluster.shards[0][1] if replicas else cluster.add_node("10.0.9.1")
     cluster.ask(target, "CLUSTER", "MEET", *replica.address)
     cluster.run(3000)
     cluster.ask(replica, "CLUSTER", "REPLICATE", primary.id)
@@ -110,28 +118,21 @@ def test_a_record_does_not_apply_to_the_keys_that_the_shard_gets_later(command):
     replica.start()
     cluster.ask(replica, "CONFIG", "SET", "cluster-allow-replica-migration", "yes")
     cluster.run(8000)
-    assert replica.server.keyspace.databases[0].count_belonging(16000) == 1
+    if restarts and not replicas:  # the files of a primary that never had a replica have no ancestry
+        assert kept_key_counts(replica) == [1]
+    else:
+        assert replica.server.keyspace.databases[0].count_belonging(16000) == 1
+        assert not kept_key_counts(replica)
 
 
-@pytest.mark.parametrize("durable_replicas", [0, 1], ids=["default", "durable"])
-@pytest.mark.parametrize("is_away", [False, True], ids=["attached", "away"])
-def test_the_replica_of_a_drained_primary_can_take_over_its_next_slot(is_away, durable_replicas):
-    directives = {"cluster_allow_replica_migration": False, "cluster_durable_replicas": durable_replicas}
-    cluster = Cluster(1, (2, 1, 1), (2, 8000, 8382), appendonly=True, **directives)
-    (primary, *replicas), (target, _), _ = cluster.shards
-    drain_into(cluster, primary, target)
-    away = replicas if is_away else []
-    for replica in away:
-        stop(cluster, replica)
-    assign_to_drained(cluster, primary, "ADDSLOTS")
-    for replica in away:
-        replica.start()
-    cluster.run(3000)
-    assert cluster.ask_all(primary, [("SET", tag_of(16000), "new"), ("WAIT", 2, 0)]) == ["OK", 2]
-    primary.kill()
-    cluster.run(8000)
-    assert cluster.ask(cluster.owner_of(16000), "GET", tag_of(16000)) == "new"
-    assert not any(map(kept_key_counts, replicas))
+def test_the_replica_of_a_drained_primary_keeps_its_open_import_when_the_shard_gets_a_slot():
+    drain = Drain(cluster_allow_replica_migration=False)
+    drain.bring_back()
+    drain.move_and_delete(2)
+    drain.ask(drain.source, "CLUSTER", "SETSLOT", 100, "IMPORTING", drain.target.id)
+    assign_to_drained(drain, drain.source, "ADDSLOTS")
+    drain.run(3000)
+    assert list(drain.away.view.importing) == [100]
 
 
 def test_a_drained_primary_takes_no_slot_from_an_owner_that_it_does_not_know_of():
