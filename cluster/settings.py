@@ -184,10 +184,6 @@ class Dataset(Protocol):
         """The end of the replication stream, without the pings that this node has last added to it."""
         ...
 
-    def has_writes_after(self, drain: Drain) -> bool:
-        """Whether this dataset descends from the drained primary's, and has been written since the drain."""
-        ...
-
     def may_discard(self, drain: Drain) -> bool:
         """Whether the drained primary had all writes of this node, or `PrepareDiscard` has finished."""
         ...

@@ -120,8 +120,6 @@ def _is_newer_than_our_copy(context: Context, drain: Drain) -> bool:
     me = context.myself
     if not drain_gossip.may_have_older_copy(context, me, drain):
         return False
-    if context.dataset.has_writes_after(drain):
-        return False  # no epoch shows that if the shard got its next slots with ADDSLOTS
     primary = me.shard_primary
     is_leading = primary.is_primary and primary.is_in_shard_of(me)  # or its epoch is not our shard's
     has_newer_primary = is_leading and primary.config_epoch > drain.config_epoch

@@ -72,17 +72,6 @@ def find_fork(ours: Sequence[Segment], theirs: Sequence[Segment]) -> tuple[int, 
     return None
 
 
-def has_writes_after(ours: Sequence[Segment], point: Segment) -> bool:
-    """Whether our ancestry passes through the end of `point`, and has a write after it."""
-    fork = find_fork(ours, [point])
-    if fork is None:
-        return False
-    shared, *later = ours[fork[0] :]
-    if shared.end < point.end:
-        return False
-    return shared.written > point.end or shared.tail > 0 or any(segment.has_writes for segment in later)
-
-
 def is_behind(ours: Sequence[Segment], theirs: Sequence[Segment], their_writes: LastWrites) -> bool:
     """Whether a restarted primary's files are older than a replica's copy, or unrelated to it.
 

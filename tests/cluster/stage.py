@@ -114,9 +114,6 @@ class Stage:
     def ancestry(self) -> str:
         return ""
 
-    def has_writes_after(self, drain: object) -> bool:
-        return False
-
     def may_discard(self, drain: object) -> bool:
         return True
 

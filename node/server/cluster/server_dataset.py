@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from shoal.cluster.state.drain_records import Drain
 from shoal.cluster.state.positions import StreamPosition
-from shoal.node.replication.ancestry import Segment, format_segments, has_writes_after, parse_segments
+from shoal.node.replication.ancestry import Segment, format_segments
 from shoal.node.server.cluster.doubt_log import tombstones
 from shoal.node.server.replication.replication import Replication
 from shoal.node.server.state.context import ServerContext
@@ -56,10 +56,6 @@ class ServerDataset:
 
     def position(self) -> StreamPosition:
         return self._replication.positions.position()
-
-    def has_writes_after(self, drain: Drain) -> bool:
-        drained = parse_segments(drain.ancestry.encode())
-        return bool(drained) and has_writes_after(self.segments(), drained[-1])
 
     def may_discard(self, drain: Drain) -> bool:
         """Whether this node may delete its keys, now that its shard has given all slots and keys away."""

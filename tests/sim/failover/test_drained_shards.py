@@ -79,50 +79,32 @@ def test_the_record_is_dropped_when_the_shard_has_slots_again():
     drain.run_until(lambda: not any(node.view.drains for node in drain.alive), "the record is dropped")
 
 
-def assign_to_drained(cluster: Cluster, primary: Node, command: str) -> None:
-    """Give it slot 16000 without an import. The former owner has a greater epoch."""
-    for node in reversed(cluster.alive):
-        if command == "ADDSLOTS":
-            cluster.ask(node, "CLUSTER", "DELSLOTS", 16000)
-        elif node.server.is_primary:
-            cluster.ask(node, "CLUSTER", "SETSLOT", 16000, "NODE", primary.id)
-    if command == "ADDSLOTS":
-        cluster.ask(primary, "CLUSTER", "ADDSLOTS", 16000)
-
-
-@pytest.mark.parametrize("command", ["ADDSLOTS", "SETSLOT"])
-@pytest.mark.parametrize("restarts", [False, True], ids=["running", "restarted"])
-@pytest.mark.parametrize("replicas", [0, 1], ids=["new replica", "old replica"])
-def test_a_record_does_not_apply_to_the_keys_that_the_shard_gets_later(replicas, restarts, command):
-    directives = {"appendonly": True, "cluster_allow_replica_migration": False}
-    cluster = Cluster(1, (replicas, 0, 0), (2, 8000, 8382), **directives)
-    primary, target = cluster.shards[0][0], cluster.shards[1][0]
-    cluster.ask(primary, "SET", KEYS[0], "old")
-    drain_into(cluster, primary, target)
-    if restarts:
-        primary.kill()
-        primary.start()
-        cluster.run(3000)
-    assign_to_drained(cluster, primary, command)
-    replica = cluster.shards[0][1] if replicas else cluster.add_node("10.0.9.1")
-    cluster.ask(target, "CLUSTER", "MEET", *replica.address)
+def add_slot_by_hand(cluster: Cluster, primary: Node) -> None:
+    """Give it slot 16000 without a new epoch."""
+    for node in cluster.alive:
+        cluster.ask(node, "CLUSTER", "DELSLOTS", 16000)
+    cluster.ask(primary, "CLUSTER", "ADDSLOTS", 16000)
     cluster.run(3000)
-    cluster.ask(replica, "CLUSTER", "REPLICATE", primary.id)
-    cluster.run_until(cluster.is_settled, "the replica has synced")
-    assert cluster.ask_all(primary, [("SET", tag_of(16000), "only copy"), ("WAIT", 1, 0)]) == ["OK", 1]
-    cluster.run(2000)
+
+
+def test_keys_that_a_drained_shard_got_later_are_kept_if_their_slot_is_taken_by_force():
+    """The record of the drain applies to them too, because the shard's epoch is the same."""
+    drain = Drain(cluster_allow_replica_migration=False)
+    primary, replica, target = drain.source, drain.away, drain.target
+    drain.bring_back()
+    drain.move_and_delete(2)
+    fill(drain, target, 2, 50)  # so that a full sync would not look like a loss
+    add_slot_by_hand(drain, primary)
+    assert drain.ask_all(primary, [("SET", tag_of(16000), "only copy"), ("WAIT", 1, 0)]) == ["OK", 1]
+    drain.run(2000)
     replica.kill()
     primary.kill()
-    cluster.ask(target, "CLUSTER", "BUMPEPOCH")
-    cluster.ask(target, "CLUSTER", "SETSLOT", 16000, "NODE", target.id)
+    drain.ask(target, "CLUSTER", "BUMPEPOCH")
+    drain.ask(target, "CLUSTER", "SETSLOT", 16000, "NODE", target.id)
     replica.start()
-    cluster.ask(replica, "CONFIG", "SET", "cluster-allow-replica-migration", "yes")
-    cluster.run(8000)
-    if restarts and not replicas:  # the files of a primary that never had a replica have no ancestry
-        assert kept_key_counts(replica) == [1]
-    else:
-        assert replica.server.keyspace.databases[0].count_belonging(16000) == 1
-        assert not kept_key_counts(replica)
+    drain.ask(replica, "CONFIG", "SET", "cluster-allow-replica-migration", "yes")
+    drain.run(8000)
+    assert_kept_and_reported(drain, replica, 1)
 
 
 def test_the_replica_of_a_drained_primary_keeps_its_open_import_when_the_shard_gets_a_slot():
@@ -130,8 +112,7 @@ def test_the_replica_of_a_drained_primary_keeps_its_open_import_when_the_shard_g
     drain.bring_back()
     drain.move_and_delete(2)
     drain.ask(drain.source, "CLUSTER", "SETSLOT", 100, "IMPORTING", drain.target.id)
-    assign_to_drained(drain, drain.source, "ADDSLOTS")
-    drain.run(3000)
+    add_slot_by_hand(drain, drain.source)
     assert list(drain.away.view.importing) == [100]
 
 

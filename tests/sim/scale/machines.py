@@ -51,9 +51,6 @@ class SomeKeys:
     def ancestry(self) -> str:
         return ""
 
-    def has_writes_after(self, drain: object) -> bool:
-        return False
-
     def may_discard(self, drain: object) -> bool:
         return True
 
