@@ -187,6 +187,10 @@ class ClusterMachine:
         return context.view.awaits_copy or (bool(context.data_shard) and not context.has_shard_data)
 
     @property
+    def has_data_of_lost_shard(self) -> bool:
+        return shard_data.is_of_lost_shard(self._context)
+
+    @property
     def rejoin_obstacle(self) -> str:
         """Why this node has refused to replace a lost one, if it has."""
         return self._context.newcomer.obstacle

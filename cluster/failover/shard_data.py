@@ -52,6 +52,15 @@ def current(context: Context) -> str:
     return context.myself.shard_id if context.primary_link_up or not context.dataset.is_empty() else ""
 
 
+def is_of_lost_shard(context: Context) -> bool:
+    """Whether the dataset is of a shard that has lost all its slots, with no record that its keys moved."""
+    shard_id = context.data_shard
+    if not shard_id or shard_id in context.view.drains.shard_ids:
+        return False
+    owners = (node for node in context.view.nodes.values() if node.owns_slots)
+    return all(owner.shard_id not in (shard_id, "") for owner in owners)  # Redis 7.0 sends no shard ID
+
+
 def advance(context: Context) -> None:
     """Relabel the dataset if our shard's ID has changed, and save the former ID. Runs after every event."""
     view = context.view

@@ -12,6 +12,7 @@ The rule:
   has all our writes, and so has deleted those keys (see lost_writes.py).
 - Other data is no sign of a loss if this node was told to follow another primary. And Redis, Valkey and
   earlier releases send no initial ID. In both cases, we save only if over half of our keys would go.
+  The first does not hold if our former shard has lost its slots without a drain, as in a forced repair.
 - Related data are saved if the shard has gone back to files that lack some of them (see stamps.py).
 - So are placed data, from a snapshot that an operator has put into this node's folder, unless the primary's
   are the same. They become the shard's once this node serves them (see placed_snapshot.py in the runtime).
@@ -136,7 +137,10 @@ class LastCopy:
         ours = {history.replid, history.second_replid, history.initial_replid} - {""}
         if snapshot.replid in ours or initial_replid in ours or self._lost_writes.has_all_writes(snapshot):
             return False
-        return bool(initial_replid and not self._expects_other_data(auxiliary)) or 2 * keys < own_keys
+        cluster = self._context.cluster
+        is_last_copy = cluster is not None and cluster.has_data_of_lost_shard
+        is_harmless = self._expects_other_data(auxiliary) and not is_last_copy
+        return bool(initial_replid and not is_harmless) or 2 * keys < own_keys
 
     def _expects_other_data(self, auxiliary: Mapping[bytes, bytes]) -> bool:
         """Whether this node was told to follow another dataset, by REPLICAOF or by a move to another shard.

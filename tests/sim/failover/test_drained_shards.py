@@ -9,7 +9,7 @@ import pytest
 from shoal.cluster.slot_owners import drain_gossip
 from shoal.cluster.state import drain_records
 from tests.sim.durable.durable_shard import cut_replication
-from tests.sim.failover.restarts import fill, kept_key_counts, restart_empty_and_serve, stop
+from tests.sim.failover.restarts import fill, kept_key_counts, lose_data_files, restart_empty_and_serve, stop
 from tests.sim.migration.move import Move
 from tests.sim.nodes.cluster import Cluster, tag_of
 from tests.sim.nodes.node import Node
@@ -246,6 +246,20 @@ def test_the_last_copy_is_kept_if_the_drained_node_had_lost_its_files(absent, is
         stop(drain, drain.source)
     drain.bring_back()
     assert_kept_and_reported(drain, drain.away, len(KEYS))
+
+
+def test_a_replica_keeps_a_copy_if_it_follows_its_empty_primary_after_a_forced_repair():
+    drain = Drain(absent=1)
+    fill(drain, drain.target, 2, 50)  # so that a full sync would not look like a loss
+    drain.source.kill()
+    lose_data_files(drain.source)
+    drain.ask(drain.target, "CLUSTER", "BUMPEPOCH")
+    drain.ask_all(drain.target, [("CLUSTER", "SETSLOT", slot, "NODE", drain.target.id) for slot in (0, 1)])
+    drain.source.start()
+    drain.run_until(lambda: drain.source.view.myself.is_replica, "it follows the new owner")
+    drain.bring_back()
+    assert drain.away.view.myself.primary.id == drain.target.id
+    assert kept_key_counts(drain.away) == [len(KEYS)]
 
 
 def test_a_replica_saves_no_second_copy_for_its_full_sync_with_an_empty_target():
