@@ -53,7 +53,7 @@ def current(context: Context) -> str:
 
 
 def is_of_lost_shard(context: Context) -> bool:
-    """Whether the dataset is of a shard that has lost all its slots, with no record that its keys moved."""
+    """Whether the dataset is of a shard that has lost all its slots, and has no record of a drain."""
     shard_id = context.data_shard
     if not shard_id or shard_id in context.view.drains.shard_ids:
         return False

@@ -248,8 +248,9 @@ def test_the_last_copy_is_kept_if_the_drained_node_had_lost_its_files(absent, is
     assert_kept_and_reported(drain, drain.away, len(KEYS))
 
 
-def test_a_replica_keeps_a_copy_if_it_follows_its_empty_primary_after_a_forced_repair():
-    drain = Drain(absent=1)
+@pytest.mark.parametrize("has_room", [True, False], ids=["at once", "when it has room"])
+def test_a_replica_keeps_a_copy_if_it_follows_its_empty_primary_after_a_forced_repair(has_room):
+    drain = Drain(absent=1, replica_kept_copies=1)
     fill(drain, drain.target, 2, 50)  # so that a full sync would not look like a loss
     drain.source.kill()
     lose_data_files(drain.source)
@@ -257,7 +258,13 @@ def test_a_replica_keeps_a_copy_if_it_follows_its_empty_primary_after_a_forced_r
     drain.ask_all(drain.target, [("CLUSTER", "SETSLOT", slot, "NODE", drain.target.id) for slot in (0, 1)])
     drain.source.start()
     drain.run_until(lambda: drain.source.view.myself.is_replica, "it follows the new owner")
+    files = drain.away.storage.files
+    if not has_room:
+        files["dump.rdb.kept-1"] = copy(files["nodes.conf"])
     drain.bring_back()
+    if not has_room:
+        del drain.away.storage.files["dump.rdb.kept-1"]
+        drain.run(30_000)
     assert drain.away.view.myself.primary.id == drain.target.id
     assert kept_key_counts(drain.away) == [len(KEYS)]
 
