@@ -57,8 +57,7 @@ def is_of_lost_shard(context: Context) -> bool:
     shard_id = context.data_shard
     if not shard_id or shard_id in context.view.drains.shard_ids:
         return False
-    owners = (node for node in context.view.nodes.values() if node.owns_slots)
-    return all(owner.shard_id not in (shard_id, "") for owner in owners)  # Redis 7.0 sends no shard ID
+    return not any(node.owns_slots and node.shard_id == shard_id for node in context.view.nodes.values())
 
 
 def advance(context: Context) -> None:

@@ -13,6 +13,7 @@ The rule:
 - Other data is no sign of a loss if this node was told to follow another primary. And Redis, Valkey and
   earlier releases send no initial ID. In both cases, we save only if over half of our keys would go.
 - But if our former shard has lost its slots without a drain, as in a forced repair, any other data counts.
+  Redis and Valkey record no drains, so a replica that has missed one of theirs saves a copy too.
 - Related data are saved if the shard has gone back to files that lack some of them (see stamps.py).
 - So are placed data, from a snapshot that an operator has put into this node's folder, unless the primary's
   are the same. They become the shard's once this node serves them (see placed_snapshot.py in the runtime).
@@ -85,6 +86,11 @@ class LastCopy:
         """Whether this node has no persistence, so that its keys may go if there is no place for a copy."""
         return not (self._context.config.save or self._context.config.appendonly)
 
+    @property
+    def _is_of_lost_shard(self) -> bool:
+        cluster = self._context.cluster
+        return cluster is not None and cluster.has_data_of_lost_shard
+
     def holds_back(self, snapshot: Snapshot, keys: int) -> bool:
         """Whether a complete snapshot with `keys` keys must wait until our dataset is saved aside.
 
@@ -106,7 +112,8 @@ class LastCopy:
         if self._saving is None:
             self._saving = position
             # If the copy is optional and there is no place for its file, the sync goes on without it.
-            is_optional = self._is_cache or self._is_ordinary_move(auxiliary)
+            is_ordinary_move = self._expects_other_data(auxiliary) and not self._is_of_lost_shard
+            is_optional = self._is_cache or is_ordinary_move
             context.effects.append(KeepDataset(is_optional, relation))
         return True
 
@@ -128,7 +135,8 @@ class LastCopy:
     def _is_unrelated(self, snapshot: Snapshot, keys: int) -> bool:
         """Whether the snapshot, which has `keys` keys, is of another dataset, so that ours would be lost.
 
-        After an ordinary move, or if the snapshot has no initial ID, it must have under half as many keys.
+        If other data is expected, or the snapshot has no initial ID, it must have under half as many keys,
+        unless our former shard is lost.
         """
         auxiliary = snapshot.auxiliary
         history = self._history
@@ -137,13 +145,9 @@ class LastCopy:
         ours = {history.replid, history.second_replid, history.initial_replid} - {""}
         if snapshot.replid in ours or initial_replid in ours or self._lost_writes.has_all_writes(snapshot):
             return False
-        return bool(initial_replid and not self._is_ordinary_move(auxiliary)) or 2 * keys < own_keys
-
-    def _is_ordinary_move(self, auxiliary: Mapping[bytes, bytes]) -> bool:
-        """Whether this node was told to follow another dataset, with no sign that ours is the last copy."""
-        cluster = self._context.cluster
-        is_last_copy = cluster is not None and cluster.has_data_of_lost_shard
-        return self._expects_other_data(auxiliary) and not is_last_copy
+        if self._is_of_lost_shard:
+            return True
+        return bool(initial_replid and not self._expects_other_data(auxiliary)) or 2 * keys < own_keys
 
     def _expects_other_data(self, auxiliary: Mapping[bytes, bytes]) -> bool:
         """Whether this node was told to follow another dataset, by REPLICAOF or by a move to another shard.
