@@ -53,9 +53,12 @@ def current(context: Context) -> str:
 
 
 def is_of_lost_shard(context: Context) -> bool:
-    """Whether the dataset is of a shard that has lost all its slots, and has no record of a drain."""
+    """Whether the dataset is of a shard that has lost all its slots, with no sign that its keys moved too.
+
+    The signs are a drain record, or that we saw our primary give the slots up. Redis and Valkey record none.
+    """
     shard_id = context.data_shard
-    if not shard_id or shard_id in context.view.drains.shard_ids:
+    if not shard_id or shard_id in context.view.drains.shard_ids or context.left_shard_in_sync:
         return False
     return not any(node.owns_slots and node.shard_id == shard_id for node in context.view.nodes.values())
 

@@ -95,6 +95,27 @@ def stored_keys(node: Node) -> int:
 
 
 @with_atomic_migration
+def test_a_replica_that_sees_its_primary_drained_keeps_no_copy(tmp_path: Path, name: str) -> None:
+    follows_slots = ("--cluster-allow-replica-migration", "yes")
+    programs = [PROGRAMS[name], PROGRAMS[name], SHOAL]
+    with mixed_cluster.started(tmp_path, programs, *OPTIONS, *follows_slots) as nodes:
+        source, target, ours = nodes
+        source.ask("CLUSTER", "ADDSLOTS", SLOT)
+        target.ask("CLUSTER", "ADDSLOTSRANGE", SLOT + 1, 16383)
+        mixed_cluster.introduce(nodes)
+        wait_until(lambda: all(map(mixed_cluster.is_healthy, nodes)), "the cluster serves")
+        shards = Shards(name, *nodes)
+        shards.write(seed=1)
+        replicate(ours, source)
+
+        shards.start_move(source, target)
+        wait_until(lambda: mixed_cluster.follows(ours, target), "the replica follows the slot")
+
+        assert ours.ask("DBSIZE") == 30
+        assert not list(ours.directory.glob("*.kept-*"))
+
+
+@with_atomic_migration
 def test_a_replica_follows_a_cancelled_import_a_complete_one_and_an_export(tmp_path: Path, name: str) -> None:
     with two_shards(tmp_path, name) as shards:
         source, target, ours = shards.source, shards.target, shards.ours
