@@ -55,10 +55,11 @@ def current(context: Context) -> str:
 def is_of_lost_shard(context: Context) -> bool:
     """Whether the dataset is of a shard that has lost all its slots, with no sign that its keys moved too.
 
-    The signs are a drain record, or that we saw our primary give the slots up. Redis and Valkey record none.
+    One sign is a drain record. Redis and Valkey write none, so the other is that our primary, which had all
+    our keys, has joined another shard.
     """
     shard_id = context.data_shard
-    if not shard_id or shard_id in context.view.drains.shard_ids or context.left_shard_in_sync:
+    if not shard_id or shard_id in context.view.drains.shard_ids or context.left_shard_with_primary:
         return False
     return not any(node.owns_slots and node.shard_id == shard_id for node in context.view.nodes.values())
 

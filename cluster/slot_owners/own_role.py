@@ -36,7 +36,7 @@ def become_replica(context: SlotContext, primary: Node) -> None:
     view.promoted_replicas = frozenset()
     if not primary.is_in_shard_of(me):
         abandoned_copy.report(context)
-        context.left_shard_in_sync = context.is_in_sync and not me.shard_primary.is_failing
+        context.left_shard_with_primary = context.is_in_sync and me.shard_primary.is_replica
         view.close_all_slots()
         handoffs.drop_all(context)
         context.has_shard_data = False

@@ -269,6 +269,23 @@ def test_a_replica_keeps_a_copy_if_it_follows_its_empty_primary_after_a_forced_r
     assert kept_key_counts(drain.away) == [len(KEYS)]
 
 
+def test_a_replica_keeps_a_copy_if_the_shard_that_it_left_is_lost_before_its_full_sync():
+    cluster = Cluster(1, (1, 0, 0), (2, 8000, 8382), appendonly=True)
+    (primary, replica), (target,), _ = cluster.shards
+    fill(cluster, primary, 0, 10)
+    fill(cluster, target, 2, 50)  # so that a full sync would not look like a loss
+    cluster.run_until(lambda: len(replica.server.keyspace) == 10, "the replica has the keys")
+    cluster.ask(target, "CONFIG", "SET", "repl-diskless-sync-delay", 10)
+    cluster.ask(replica, "CLUSTER", "REPLICATE", target.id)
+    cluster.run(200)
+    primary.kill()
+    cluster.ask(target, "CLUSTER", "BUMPEPOCH")
+    cluster.ask_all(target, [("CLUSTER", "SETSLOT", slot, "NODE", target.id) for slot in (0, 1)])
+    cluster.run(20_000)
+    assert len(replica.server.keyspace) == 50
+    assert kept_key_counts(replica) == [10]
+
+
 def test_a_replica_saves_no_second_copy_for_its_full_sync_with_an_empty_target():
     drain = drained_without_data(absent=1)
     drain.ask(drain.target, "FLUSHALL")
