@@ -80,6 +80,9 @@ def discard_if_outdated(context: SlotContext) -> None:
     heir = _owner_of_our_keys(context) if own_role.may_change_shard(context) else None
     if me.is_replica and heir is None:
         return  # no repair takes keys from a replica
+    if me.is_replica and heir is not None and context.data_shard and _has_keys_of_earlier_shard(context):
+        own_role.follow_new_owner(context, heir)  # the full sync decides whether they need a copy
+        return
     if not context.dataset.may_discard(drain):
         context.emit(PrepareDiscard(drain))
         return
@@ -100,14 +103,17 @@ def follow_next_primary(context: SlotContext) -> None:
     if leader is None:
         return
     has_left = not leader.is_in_shard_of(context.myself)
-    # Until the first sync in a shard, our keys are those of an earlier one, which its drain does not concern.
-    is_foreign = context.view.awaits_copy and context.data_shard != context.myself.shard_id
-    has_copy = not (is_foreign or context.dataset.is_empty())
+    has_copy = not (_has_keys_of_earlier_shard(context) or context.dataset.is_empty())
     drain = _missed_drain(context) if has_left and has_copy else None
     if drain is None or context.dataset.may_discard(drain):
         own_role.become_replica(context, leader)
     else:
         context.emit(PrepareDiscard(drain))
+
+
+def _has_keys_of_earlier_shard(context: Context) -> bool:
+    """Whether we await our first sync in this shard, so that its drain does not concern our keys."""
+    return context.view.awaits_copy and context.data_shard != context.myself.shard_id
 
 
 def _missed_drain(context: Context) -> Drain | None:

@@ -286,6 +286,29 @@ def test_a_replica_keeps_a_copy_if_the_shard_that_it_left_is_lost_before_its_ful
     assert kept_key_counts(replica) == [10]
 
 
+def test_a_drain_does_not_concern_the_keys_that_a_new_replica_has_from_its_earlier_shard():
+    """The replica changes from the target to the source of a move, and has a key of the moving slot."""
+    cluster = Cluster(1, (0, 1, 0), (1, 8000, 8383), appendonly=True)
+    (source,), (target, replica), _ = cluster.shards
+    cluster.ask(source, "SET", KEYS[0], "moved")
+    cluster.ask(target, "CLUSTER", "SETSLOT", 0, "IMPORTING", source.id)
+    cluster.ask(source, "CLUSTER", "SETSLOT", 0, "MIGRATING", target.id)
+    cluster.ask(source, "MIGRATE", *target.address, KEYS[0], 0, 1000)
+    cluster.run_until(lambda: len(replica.server.keyspace) == 1, "the replica has the key")
+    cluster.ask(source, "CONFIG", "SET", "repl-diskless-sync-delay", 60)
+    cluster.ask(replica, "CLUSTER", "REPLICATE", source.id)
+    stop(cluster, replica)
+    cluster.ask(target, "CLUSTER", "SETSLOT", 0, "NODE", target.id)
+    cluster.run(3000)
+    stop(cluster, source)
+    replica.start()
+    cluster.run(8000)
+    assert replica.view.myself.primary.id == target.id
+    assert len(replica.server.keyspace) == 1
+    assert not kept_key_counts(replica)
+    assert replica.server.replication.lost_writes.last_report is None
+
+
 def test_a_replica_saves_no_second_copy_for_its_full_sync_with_an_empty_target():
     drain = drained_without_data(absent=1)
     drain.ask(drain.target, "FLUSHALL")
