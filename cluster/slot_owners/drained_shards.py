@@ -80,8 +80,8 @@ def discard_if_outdated(context: SlotContext) -> None:
     heir = _owner_of_our_keys(context) if own_role.may_change_shard(context) else None
     if me.is_replica and heir is None:
         return  # no repair takes keys from a replica
-    if me.is_replica and heir is not None and context.data_shard and _has_keys_of_earlier_shard(context):
-        own_role.follow_new_owner(context, heir)  # the full sync decides whether they need a copy
+    if me.is_replica and heir is not None and _leads_earlier_shard(context, heir):
+        own_role.follow_new_owner(context, heir)  # the sync compares our keys with that shard's
         return
     if not context.dataset.may_discard(drain):
         context.emit(PrepareDiscard(drain))
@@ -114,6 +114,12 @@ def follow_next_primary(context: SlotContext) -> None:
 def _has_keys_of_earlier_shard(context: Context) -> bool:
     """Whether we await our first sync in this shard, so that its drain does not concern our keys."""
     return context.view.awaits_copy and context.data_shard != context.myself.shard_id
+
+
+def _leads_earlier_shard(context: Context, primary: Node) -> bool:
+    """Whether our keys are from before we changed shards, and of this primary's shard."""
+    is_its_data = bool(context.data_shard) and primary.shard_id == context.data_shard
+    return is_its_data and _has_keys_of_earlier_shard(context)
 
 
 def _missed_drain(context: Context) -> Drain | None:

@@ -309,6 +309,34 @@ def test_a_drain_does_not_concern_the_keys_that_a_new_replica_has_from_its_earli
     assert replica.server.replication.lost_writes.last_report is None
 
 
+def move_without_keys(cluster: Cluster, slot: int, source: Node, target: Node) -> None:
+    cluster.ask(target, "CLUSTER", "SETSLOT", slot, "IMPORTING", source.id)
+    cluster.ask(source, "CLUSTER", "SETSLOT", slot, "MIGRATING", target.id)
+    cluster.ask(target, "CLUSTER", "SETSLOT", slot, "NODE", target.id)
+    cluster.run(1000)
+
+
+def test_a_new_replica_keeps_a_copy_of_its_earlier_keys_if_a_third_shard_has_their_slot():
+    cluster = Cluster(1, (1, 0, 0, 0), (2, 1, 8000, 8381), appendonly=True)
+    (earlier, replica), (source,), (target,), _ = cluster.shards
+    fill(cluster, earlier, 0, 10)
+    fill(cluster, target, 3, 50)  # so that a full sync would not look like a loss
+    cluster.run(1500)
+    cluster.ask(source, "CONFIG", "SET", "repl-diskless-sync-delay", 60)
+    cluster.ask(replica, "CLUSTER", "REPLICATE", source.id)
+    cluster.run(200)
+    restart_empty_and_serve(cluster, earlier)
+    move_without_keys(cluster, 0, earlier, source)
+    stop(cluster, replica)
+    for slot in (0, 2):
+        move_without_keys(cluster, slot, source, target)
+    stop(cluster, source)
+    replica.start()
+    cluster.run(8000)
+    assert replica.view.myself.primary.id == target.id
+    assert kept_key_counts(replica) == [10]
+
+
 def test_a_replica_saves_no_second_copy_for_its_full_sync_with_an_empty_target():
     drain = drained_without_data(absent=1)
     drain.ask(drain.target, "FLUSHALL")
