@@ -195,3 +195,17 @@ def test_with_linearizable_reads_a_former_primary_needs_readonly_at_first(read) 
     assert explicit(*read) in ("a", ["a"])
     shard.run(JUST_DEMOTED_MS + 200)  # a connection gets the time of the last turn
     assert shard.open(former)(*read) in ("a", ["a"])
+
+
+@pytest.mark.parametrize("is_linearizable", [False, True])
+def test_with_linearizable_reads_a_new_replica_drops_the_clients_that_knew_it_as_a_spare(is_linearizable):
+    shard = Shard(spare=True, cluster_durable_replicas=1, cluster_durable_linearizable_reads=is_linearizable)
+    (spare,) = shard.shards[1]
+    shard.ask(shard.primary, "SET", "a", "a")
+    client = shard.open(spare)
+    assert client("ROLE")[0] == "master"
+    shard.ask(spare, "CLUSTER", "REPLICATE", shard.primary.id)
+    shard.run_until(lambda: spare.server.gates.first_sync_ms is not None, "it syncs")
+    shard.run(200)
+    assert client("GET", "a") == (CLOSED if is_linearizable else "a")
+    assert shard.open(spare)("GET", "a") == "a"

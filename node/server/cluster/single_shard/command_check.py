@@ -10,8 +10,8 @@ command, wherever a client may have had good reason to take it for a working pri
 2. The node cannot serve, and the shard may have a new primary elsewhere. During a short outage, commands wait
    and do not get here (see `cluster/outage.py`).
 3. The node is a replica that has not synced yet. It may be a former primary, with writes that were lost.
-4. Reads are linearizable, the node is a former primary that has only just synced, and the client has not sent
-   READONLY.
+4. Reads are linearizable, the client has not sent READONLY, and it connected before the node's first sync,
+   when ROLE may have called a spare a primary. On a former primary, a moment later counts too.
 
 Any other write on a replica gets READONLY. A client that keeps writing cannot be one that understands this,
 so it then gets MOVED.
@@ -102,14 +102,15 @@ def _may_read(context: ServerContext, session: Session) -> bool:
     """Whether this replica may serve a read.
 
     Before its first sync it may not, unless a later check answers MASTERDOWN anyway (rule 3). With
-    linearizable reads, a former primary refuses the clients that may still take it for the primary (rule 4).
+    linearizable reads, it refuses the clients that may still take it for the primary (rule 4).
     """
     gates = context.gates
     if gates.first_sync_ms is None:
         return gates.is_stale_replica  # which answers MASTERDOWN
-    if session.readonly or gates.demoted_ms is None or not context.config.cluster_durable_linearizable_reads:
+    if session.readonly or not context.config.cluster_durable_linearizable_reads:
         return True
-    return session.created_ms > gates.first_sync_ms + JUST_DEMOTED_MS
+    margin_ms = 0 if gates.demoted_ms is None else JUST_DEMOTED_MS
+    return session.created_ms >= gates.first_sync_ms + margin_ms
 
 
 def _expects_primary(context: ServerContext, session: Session, *, is_write: bool) -> bool:
