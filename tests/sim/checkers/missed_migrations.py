@@ -1,7 +1,8 @@
 """Tells the operator which stray keys are outdated because a node has missed their migration.
 
-A node is down while a slot leaves its shard, and takes over before it has synced. It then has the slot's old
-keys. The manual leaves those to an operator, who then trims that slot wherever it has stray keys.
+A node is down while a slot leaves its shard, and takes over before it has synced. To its peers, a node whose
+proxy has stopped is down too. It then has the slot's old keys.
+The manual leaves those to an operator, who then trims that slot wherever it has stray keys.
 """
 
 from __future__ import annotations
@@ -21,12 +22,19 @@ class MissedMigrations(Checker):
     def __init__(self, world: World) -> None:
         super().__init__(world)
         self._slots_at_end: dict[Node, int] = {}
-        """The slots of each node's shard when its last process ended."""
+        """The slots of each node's shard when its last process ended, or its proxy stopped."""
         self._missed: defaultdict[Node, set[int]] = defaultdict(set)
         """Those that another shard owned at a start of the node, until it syncs."""
 
     def ended(self, node: Node, ending: Ending) -> None:
         self._slots_at_end[node] = node.view.myself.shard_primary.slot_bits
+
+    def lost_proxy(self, node: Node) -> None:
+        if node.view.myself.is_replica:
+            self._slots_at_end[node] = node.view.myself.shard_primary.slot_bits
+
+    def regained_proxy(self, node: Node) -> None:
+        self.started(node)
 
     def started(self, node: Node) -> None:
         lineages = self.world.lineages
