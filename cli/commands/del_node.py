@@ -136,7 +136,12 @@ async def _remove_drained(cluster: Cluster, node: LiveNode, printer: Printer, *,
         if not force:
             await _check_owes_nothing(cluster, node)
         await _reassign_replicas(cluster, node, printer)
-        await _forget(cluster, node.id, printer)
+        try:
+            await _forget(cluster, node.id, printer)
+        except ReplyError:  # a node refuses to forget its primary
+            await _check_not_promoted(link, cluster.view)
+            raise
+        await _check_not_promoted(link, cluster.view)
         before = await read_info(link, "replication")
         await _reset(link, printer)
         _warn_of_lost_writes(node, before, await read_info(link, "replication"), printer)
@@ -156,6 +161,18 @@ async def _read_drained(link: Client, node_id: str) -> LiveNode:
             "reshard. Run `shoal fix`, reshard data away and try again."
         )
     return node
+
+
+async def _check_not_promoted(link: Client, view: Topology) -> None:
+    """Raise CliError if a failover has given the node slots while the others were told to forget it."""
+    node = await read_node(link)
+    if node.entry.ranges:
+        member = next(each for each in view.nodes if each.id != node.id).address
+        raise CliError(
+            f"Node {node.address} has just become a primary, but other nodes have forgotten it. "
+            "It keeps its data, so do not reassign its slots. After cluster-blacklist-ttl (a minute by "
+            f"default), send it CLUSTER MEET {member.host} {member.port}."
+        )
 
 
 async def _reset(link: Client, printer: Printer) -> None:

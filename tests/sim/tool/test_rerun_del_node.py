@@ -83,3 +83,25 @@ def test_a_finished_removal_cannot_be_repeated(is_running):
     removal.run()
     with pytest.raises(CliError, match="no node"):
         removal.run()
+
+
+@pytest.mark.parametrize("has_keys", [True, False])
+def test_a_replica_that_is_promoted_during_its_removal_is_not_reset_and_can_return(has_keys):
+    cluster = Cluster(0, (1, 0, 0), cluster_blacklist_ttl=5)
+    primary, replica = cluster.shards[0]
+    if has_keys:
+        cluster.ask_all(primary, [("SET", tag_of(0), "kept"), ("WAIT", 1, 0)])
+    operator = cluster.connect(replica)
+
+    def promote(sent):
+        if b"FORGET\r\n" in sent:
+            operator.send(("CLUSTER", "FAILOVER", "TAKEOVER"))
+        return False
+
+    with pytest.raises(CliError, match="has just become a primary") as refusal:
+        run_tool(cluster, "del-node", replica.id, kill_after=promote)
+    cluster.run(7000)
+    cluster.ask(replica, *str(refusal.value).partition("send it ")[2].rstrip(".").split())
+    cluster.run_until(cluster.is_settled, "all nodes know it again")
+    assert cluster.owner_of(0) is replica
+    assert cluster.ask(replica, "GET", tag_of(0)) == ("kept" if has_keys else None)
