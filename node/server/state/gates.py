@@ -148,6 +148,8 @@ class Gates:
     """Whether the primary of a single shard has a short outage, during which commands wait."""
     has_refused_command = False
     """Whether it may have refused a command since its outage stopped being short."""
+    became_replica_ms: int | None = None
+    """When this node of a single shard last became a replica, even if it had no slots."""
     demoted_ms: int | None = None
     """When this node last stopped being the primary of a single shard."""
 

@@ -209,3 +209,31 @@ def test_with_linearizable_reads_a_new_replica_drops_the_clients_that_knew_it_as
     shard.run(200)
     assert client("GET", "a") == (CLOSED if is_linearizable else "a")
     assert shard.open(spare)("GET", "a") == "a"
+
+
+def test_masterdown_does_not_let_a_spares_client_keep_its_connection():
+    shard = Shard(
+        spare=True,
+        cluster_durable_replicas=1,
+        cluster_durable_linearizable_reads=True,
+        replica_serve_stale_data=False,
+    )
+    (spare,) = shard.shards[1]
+    client = shard.open(spare)
+    shard.ask(shard.primary, "CONFIG", "SET", "repl-diskless-sync-delay", 5)
+    shard.ask(spare, "CLUSTER", "REPLICATE", shard.primary.id)
+    shard.run(200)
+    assert shard.open(spare)("GET", "a").startswith("MASTERDOWN")
+    assert client("GET", "a") == CLOSED
+
+
+def test_with_linearizable_reads_a_restarted_replica_keeps_its_early_clients():
+    shard = voting_shard(cluster_durable_linearizable_reads=True)
+    replica = shard.replica
+    shard.ask(shard.primary, "CONFIG", "SET", "repl-diskless-sync-delay", 1)
+    replica.kill()
+    replica.start()
+    client = shard.open(replica)
+    assert replica.server.gates.first_sync_ms is None
+    shard.run_until(lambda: replica.server.gates.first_sync_ms is not None, "it syncs")
+    assert client("GET", "a") is None

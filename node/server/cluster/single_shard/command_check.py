@@ -10,8 +10,8 @@ command, wherever a client may have had good reason to take it for a working pri
 2. The node cannot serve, and the shard may have a new primary elsewhere. During a short outage, commands wait
    and do not get here (see `cluster/outage.py`).
 3. The node is a replica that has not synced yet. It may be a former primary, with writes that were lost.
-4. Reads are linearizable, the client has not sent READONLY, and it connected before the node's first sync,
-   when ROLE may have called a spare a primary. On a former primary, a moment later counts too.
+4. Reads are linearizable, and the client has not sent READONLY. The node is a former primary that has only
+   just synced, or it was a spare when the client connected, which ROLE calls a primary too.
 
 Any other write on a replica gets READONLY. A client that keeps writing cannot be one that understands this,
 so it then gets MOVED.
@@ -105,12 +105,15 @@ def _may_read(context: ServerContext, session: Session) -> bool:
     linearizable reads, it refuses the clients that may still take it for the primary (rule 4).
     """
     gates = context.gates
+    needs_primary = context.config.cluster_durable_linearizable_reads and not session.readonly
+    became_replica_ms = gates.became_replica_ms
+    if needs_primary and became_replica_ms is not None and session.created_ms <= became_replica_ms:
+        return False
     if gates.first_sync_ms is None:
         return gates.is_stale_replica  # which answers MASTERDOWN
-    if session.readonly or not context.config.cluster_durable_linearizable_reads:
+    if not needs_primary or gates.demoted_ms is None:
         return True
-    margin_ms = 0 if gates.demoted_ms is None else JUST_DEMOTED_MS
-    return session.created_ms >= gates.first_sync_ms + margin_ms
+    return session.created_ms > gates.first_sync_ms + JUST_DEMOTED_MS
 
 
 def _expects_primary(context: ServerContext, session: Session, *, is_write: bool) -> bool:

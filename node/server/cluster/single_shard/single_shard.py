@@ -47,7 +47,7 @@ def _other_databases_in_use(context: ServerContext) -> list[int]:
 
 
 class SingleShard:
-    """Derives `serves_any_slot`, `has_databases` and `demoted_ms`, which commands check, from the view."""
+    """Derives `serves_any_slot`, `has_databases` and the times of role changes, which commands check."""
 
     def __init__(
         self, context: ServerContext, view: ClusterView, blocked: BlockedClients, outage: Outage
@@ -58,6 +58,7 @@ class SingleShard:
         self._outage = outage
         outage.disconnect_applications = self._disconnect_applications
         self._was_primary = view.myself.is_primary and view.myself.slot_count > 0
+        self._was_replica = view.myself.is_replica
         context.config.on_change(["cluster-durable-replicas"], partial(refuse_durable_mode, context))
 
     def update(self) -> None:
@@ -73,6 +74,9 @@ class SingleShard:
         had_databases = gates.has_databases
         gates.serves_any_slot = no_slot_moves and sole_owner(view) is view.myself.shard_primary
         gates.cluster_ok = view.state_ok
+        if view.myself.is_replica and not self._was_replica:
+            gates.became_replica_ms = self._context.keyspace.steady_ms
+        self._was_replica = view.myself.is_replica
         is_replica = gates.serves_any_slot and view.myself.is_replica
         if gates.is_shard_replica != is_replica:
             gates.is_shard_replica = is_replica
