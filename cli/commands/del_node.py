@@ -170,8 +170,10 @@ async def _check_not_promoted(link: Client, view: Topology) -> None:
         member = next(each for each in view.nodes if each.id != node.id).address
         raise CliError(
             f"Node {node.address} has just become a primary, but other nodes have forgotten it. "
-            "It keeps its data, so do not reassign its slots. After cluster-blacklist-ttl (a minute by "
-            f"default), send it CLUSTER MEET {member.host} {member.port}."
+            "It keeps its data, so do not reassign its slots. Wait for cluster-blacklist-ttl (a minute by "
+            f"default), and run `shoal check {member}`. If another node serves those slots, stop this one, "
+            "because its return would discard that node's writes. Only if they have no owner, "
+            f"send it CLUSTER MEET {member.host} {member.port}."
         )
 
 
