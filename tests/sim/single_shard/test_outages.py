@@ -227,6 +227,18 @@ def test_masterdown_does_not_let_a_spares_client_keep_its_connection():
     assert client("GET", "a") == CLOSED
 
 
+def test_masterdown_does_not_let_a_former_primarys_client_keep_its_connection():
+    shard = voting_shard(cluster_durable_linearizable_reads=True, replica_serve_stale_data=False)
+    former, successor = shard.primary, shard.replica
+    shard.ask(former, "CONFIG", "SET", "masteruser", "nobody", "masterauth", "wrong")  # it cannot sync
+    shard.ask(successor, "CLUSTER", "FAILOVER")
+    shard.run_until(lambda: former.view.myself.is_replica, "it steps down")
+    shard.run(200)
+    client = shard.open(former)
+    assert former.server.gates.first_sync_ms is None
+    assert client("GET", "a") == CLOSED
+
+
 def test_with_linearizable_reads_a_restarted_replica_keeps_its_early_clients():
     shard = voting_shard(cluster_durable_linearizable_reads=True)
     replica = shard.replica

@@ -27,7 +27,7 @@ from shoal.node.commands.spec import Flag
 from shoal.node.resp.replies import CommandError
 from shoal.node.server.state.command_entry import CommandEntry
 from shoal.node.server.state.context import ServerContext
-from shoal.node.server.state.gates import READ_ONLY_REPLICA
+from shoal.node.server.state.gates import READ_ONLY_REPLICA, Gates
 from shoal.node.server.state.session import Session
 
 JUST_DEMOTED_MS = 5000
@@ -106,14 +106,18 @@ def _may_read(context: ServerContext, session: Session) -> bool:
     """
     gates = context.gates
     needs_primary = context.config.cluster_durable_linearizable_reads and not session.readonly
-    became_replica_ms = gates.became_replica_ms
-    if needs_primary and became_replica_ms is not None and session.created_ms <= became_replica_ms:
+    if needs_primary and _may_pass_for_primary(gates, session):
         return False
-    if gates.first_sync_ms is None:
-        return gates.is_stale_replica  # which answers MASTERDOWN
-    if not needs_primary or gates.demoted_ms is None:
+    return gates.first_sync_ms is not None or gates.is_stale_replica  # which answers MASTERDOWN
+
+
+def _may_pass_for_primary(gates: Gates, session: Session) -> bool:
+    """Whether the client connected before this node became a replica, or soon after its demotion."""
+    if gates.became_replica_ms is not None and session.created_ms <= gates.became_replica_ms:
         return True
-    return session.created_ms > gates.first_sync_ms + JUST_DEMOTED_MS
+    if gates.demoted_ms is None:
+        return False
+    return gates.first_sync_ms is None or session.created_ms <= gates.first_sync_ms + JUST_DEMOTED_MS
 
 
 def _expects_primary(context: ServerContext, session: Session, *, is_write: bool) -> bool:
