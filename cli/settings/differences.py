@@ -183,13 +183,17 @@ class Comparison:
             yield self._availability("databases", "cluster-databases", known)
 
     def _stemmers(self) -> Iterator[Difference]:
-        """Compare the releases of PyStemmer, which may stem a word differently, if there is an index."""
+        """Compare the releases of Snowball, which may stem a word differently, if there is an index."""
 
         def release(node: LiveNode) -> str:
             return self.settings[node.id].stemmer or ""
 
+        def snowball(node: LiveNode) -> str:
+            return ".".join(release(node).split(".")[:2])  # the rest counts a package's own fixes
+
         if any(each.has_indexes for each in self.settings.values()):
-            groups = _grouped([node for node in self.nodes if release(node) and not node.is_witness], release)
+            stemming = [node for node in self.nodes if release(node) and not node.is_witness]
+            groups = _grouped(stemming, snowball)
             yield Difference("stemmers", "PyStemmer", [Variant(release(group[0]), group) for group in groups])
 
     def _availability(self, kind: str, name: str, nodes: Sequence[LiveNode]) -> Difference:

@@ -36,7 +36,7 @@ class Settings:
     refusals: Mapping[str, str] = field(default_factory=dict)
     """Why it does not tell, by the name of the field."""
     stemmer: str | None = None
-    """The release of PyStemmer."""
+    """The version of PyStemmer or snowballstemmer."""
     has_indexes: bool = False
     has_config_file: bool = False
     broken_libraries: Sequence[bytes] = ()

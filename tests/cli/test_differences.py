@@ -151,5 +151,6 @@ def test_stemmers_are_compared_once_there_is_an_index(monkeypatch):
     assert not differences("2.2", "3.1", "3.1")
     server.run("FT.CREATE i SCHEMA t TEXT")
     assert not differences("", "3.1", "3.1")
+    assert not differences("3.1.0", "3.1.1", "3.1.1")
     (difference,) = differences("2.2", "3.1", "3.1")
     assert "2.2 on 127.0.0.1:7000." in str(difference)

@@ -32,7 +32,10 @@ def stemmer_for(language: str) -> Callable[[str], str] | None:
 
 
 def release() -> str:
-    """Return the release of PyStemmer whose stems this node produces. It is empty without a stemmer."""
+    """Return the version of the package that stems. It is empty without one.
+
+    Both packages take its first two numbers from Snowball, and count their own fixes in the rest.
+    """
     if compiled := optional_package(COMPILED):
         return str(compiled.version())
     return _pure_release()
@@ -40,8 +43,6 @@ def release() -> str:
 
 @cache
 def _pure_release() -> str:
-    """Both packages take the first two numbers of their version from Snowball, and count their own fixes."""
     with suppress(ImportError):
-        version = import_module("importlib.metadata").version(PURE)  # slow to import, and rarely needed
-        return ".".join([*version.split(".")[:2], "0"])
+        return str(import_module("importlib.metadata").version(PURE))  # slow to import, and rarely needed
     return ""

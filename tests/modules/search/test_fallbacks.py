@@ -39,9 +39,9 @@ def test_both_packages_give_the_same_stems(language):
     assert pure().stemWords(words) == stems != words
 
 
-def test_both_packages_report_the_same_release():
+def test_both_packages_report_the_same_release_of_snowball():
     import_or_skip("snowballstemmer")
-    assert stemmers._pure_release() == compiled_package("Stemmer").version()
+    assert stemmers._pure_release().split(".")[:2] == compiled_package("Stemmer").version().split(".")[:2]
 
 
 def test_every_language_has_a_stemmer():

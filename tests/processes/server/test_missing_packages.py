@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import struct
 import sys
+from importlib import metadata
 from importlib.util import find_spec
 from pathlib import Path
 from random import Random
@@ -76,7 +77,7 @@ def test_the_fallbacks_find_the_same_and_the_log_names_the_extras_once(tmp_path:
         node.ask("FT.CREATE", "i", "SCHEMA", "t", "TEXT", "PHONETIC", "dm:en")
         node.ask("HSET", "a", "t", "john was swimming")
         assert node.ask("FT.SEARCH", "i", "jon swims", "NOCONTENT") == [1, "a"]
-        assert node.info("search")["search_stemmer_version"] == "3.1.0"
+        assert node.info("search")["search_stemmer_version"] == metadata.version("snowballstemmer")
         assert node.log.count("shoal[hnsw,stemming,phonetic]") == 1
 
 
