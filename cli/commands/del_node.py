@@ -169,11 +169,13 @@ async def _check_not_promoted(link: Client, view: Topology) -> None:
     if node.entry.ranges:
         member = next(each for each in view.nodes if each.id != node.id).address
         raise CliError(
-            f"Node {node.address} has just become a primary, but other nodes have forgotten it. "
-            "It keeps its data, so do not reassign its slots. Wait for cluster-blacklist-ttl (a minute by "
-            f"default), and run `shoal check {member}`. If another node serves those slots, stop this one, "
-            "because its return would discard that node's writes. Only if they have no owner, "
-            f"send it CLUSTER MEET {member.host} {member.port}."
+            f"Node {node.address} has just become a primary, but other nodes have forgotten it. Keep clients "
+            "off it, and neither reset it nor reassign its slots. Wait for cluster-blacklist-ttl (a minute "
+            f"by default), and see with `shoal check {member}` who serves its slots.\n"
+            f"If {node.address} does, it is a member again.\n"
+            "If a different node does, each may have writes that the other lacks. Then SAVE and stop "
+            f"{node.address}, and bring back missing keys from its snapshot with `shoal restore`.\n"
+            f"Only if no node does, send it CLUSTER MEET {member.host} {member.port}."
         )
 
 

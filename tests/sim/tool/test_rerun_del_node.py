@@ -105,3 +105,21 @@ def test_a_replica_that_is_promoted_during_its_removal_is_not_reset_and_can_retu
     cluster.run_until(cluster.is_settled, "all nodes know it again")
     assert cluster.owner_of(0) is replica
     assert cluster.ask(replica, "GET", tag_of(0)) == ("kept" if has_keys else None)
+
+
+def test_the_advice_covers_a_former_primary_that_takes_writes_too():
+    cluster = Cluster(0, (1,), cluster_blacklist_ttl=5)
+    primary, replica = cluster.nodes
+    operator = cluster.connect(replica)
+
+    def promote(sent):
+        if b"FORGET\r\n" in sent:
+            operator.send(("CLUSTER", "FAILOVER", "TAKEOVER"))
+        return False
+
+    with pytest.raises(CliError, match=f"SAVE and stop {address_of(replica)}"):
+        run_tool(cluster, "del-node", replica.id, kill_after=promote)
+    cluster.run(7000)
+    assert [cluster.ask(node, "SET", node.id, "value") for node in (primary, replica)] == ["OK", "OK"]
+    assert cluster.ask(replica, "SAVE") == "OK"
+    assert [cluster.ask(node, "KEYS", "*") for node in (primary, replica)] == [[primary.id], [replica.id]]
