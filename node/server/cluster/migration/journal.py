@@ -141,6 +141,22 @@ class Journal:
             self._cluster.step(HandoffsCopied(handoffs))
             self._cluster.update_gates()
 
+    def drop_finished(self) -> bool:
+        """On a replica, drop the handoffs that ended before its snapshot. Returns whether to try again.
+
+        If it could not save nodes.conf before a restart, that file has them, and a partial resync does not
+        repeat their end. But nodes.conf may also be ahead of the snapshot, so we catch up first.
+        """
+        published = self._context.published_handoffs
+        if all(name.encode() in published for name in self.handoffs):
+            return False
+        primary = self.view.myself.primary
+        primary_offset = 0 if primary is None else primary.replication_offset
+        if self._context.gates.is_primary_link_down or not 0 < primary_offset <= self._stream.history.offset:
+            return True
+        self.copy(published)
+        return False
+
     def _append_to_aof(self, text: bytes) -> None:
         """Record the handoffs among the writes. A replica stores keys even if it cannot save nodes.conf."""
         if self._aof.is_recording:

@@ -249,6 +249,8 @@ class SlotMigrations:
                 self._finish(job, _FAILED_OVER, ErrorCode.INTERRUPTED)
             if self._view.myself.is_primary:
                 delays.append(WAIT)  # the promotion waits for nodes.conf
+            elif self.journal.drop_finished():
+                delays.append(WAIT)
         elif self.is_suspended:
             for job in [job for job in self.running if self._has_lost_slots(job)]:
                 self._finish(job, _REASSIGNED)  # a durable node whose replicas have left stays suspended
