@@ -54,6 +54,7 @@ class Absence:
             *zip(*sides, (self.durable, 1), (0, 1), (0, 1), strict=True),
             appendonly=True,
             cluster_migration_barrier=9,
+            cluster_blacklist_ttl=1,
             cluster_require_full_coverage=False,
             cluster_durable_replicas=self.durable,
             cluster_allow_replica_migration=self.replicas_migrate,
@@ -62,6 +63,7 @@ class Absence:
         self.absent, self._peers = (source[0], target) if is_source else (target[0], source)
         self.left_at = ""
         """The stage in which the fault struck, or "ended" if a drained source has skipped that."""
+        self._is_forgotten = False
         self.knew_next_owner = False
         """Whether the absent node knew the slots' next owner when it returned."""
 
@@ -120,6 +122,9 @@ class Absence:
     def _bring_back(self):
         cures = {"kill": self.absent.start, "pause": self.absent.resume, "cut": self.cluster.network.heal}
         cures[self.fault]()
+        if self._is_forgotten:
+            for node in (node for node in self._others if node.is_alive):
+                self.cluster.ask(node, "CLUSTER", "MEET", *self.absent.address)
         self.cluster.run(4 * NODE_TIMEOUT_MS)
 
     def _next_shard(self):
@@ -143,8 +148,19 @@ class Absence:
         if owner is not target:
             cluster.ask(owner, "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", 0, 1, "NODE", target.id)
             cluster.run(200)
+            self._forget_if_awaited()
             cluster.run_until(self._is_over, "the migration ends")
             cluster.run(NODE_TIMEOUT_MS)
+
+    def _forget_if_awaited(self):
+        """A migration waits for an absent source that has no replica, until an operator forgets it."""
+        if self.replicas or self._is_forgotten:
+            return
+        self.cluster.run(4 * NODE_TIMEOUT_MS)
+        if not self._is_over():
+            self._is_forgotten = True
+            for node in self._others:
+                self.cluster.ask(node, "CLUSTER", "FORGET", self.absent.id)
 
     def _is_over(self):
         is_owned = any(node.view.myself.slot_bits & 1 for node in self._others)
