@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from random import Random
 
 from shoal.cluster.membership.gossip import FRESH_MS
+from shoal.cluster.slot_owners.handoffs import awaits_failed_source
 from shoal.cluster.slots import SLOT_COUNT
 from tests.sim.checkers import Violation
 from tests.sim.nodes.cluster import NODE_TIMEOUT_MS, Cluster, tag_of
@@ -157,10 +158,14 @@ class Absence:
         if self.replicas or self._is_forgotten:
             return
         self.cluster.run(4 * NODE_TIMEOUT_MS)
-        if not self._is_over():
+        if any(map(self._awaits_absent_source, self._others)):
             self._is_forgotten = True
             for node in self._others:
-                self.cluster.ask(node, "CLUSTER", "FORGET", self.absent.id)
+                assert self.cluster.ask(node, "CLUSTER", "FORGET", self.absent.id) == "OK"
+
+    def _awaits_absent_source(self, node):
+        handoffs = node.view.handoffs.values()
+        return any(each.peer == self.absent.id and awaits_failed_source(node.view, each) for each in handoffs)
 
     def _is_over(self):
         is_owned = any(node.view.myself.slot_bits & 1 for node in self._others)
