@@ -232,7 +232,7 @@ def _on_ping(
     if sender is None:
         return
     if not link.is_outbound:
-        pings.record_inbound(context, sender, message.kind)
+        pings.record_inbound(context, sender, link, message.kind)
     if message.kind is MessageType.PING:
         links.learn_address(context, sender, header, link, event.peer_ip)
         links.connect_if_restarted(context, sender)

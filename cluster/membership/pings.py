@@ -6,7 +6,7 @@ from shoal.cluster.bus.messages import MessageType
 from shoal.cluster.health import records
 from shoal.cluster.membership import contact, gossip, links, pong_times, probes
 from shoal.cluster.state.context import Context
-from shoal.cluster.state.node import Node
+from shoal.cluster.state.node import Link, Node
 
 RANDOM_PING_EVERY_MS = 1000
 RANDOM_PING_SAMPLE = 5
@@ -119,17 +119,31 @@ def repeat_meet(context: Context) -> None:
     for node in context.view.others():
         if node.contact.knows_us or node.handshake or not node.connected:
             continue
-        if context.now_ms - max(node.created_ms, node.contact.meet_sent_ms) >= interval_ms:
+        inbound_link = context.view.links.get(node.connection.inbound_link)
+        if inbound_link is not None:
+            _review_last_ping(context, node, inbound_link)  # the node timeout may have been lowered since
+        if not node.contact.knows_us and context.now_ms - _handshake_start_ms(node) >= interval_ms:
             send_ping(context, node, MessageType.MEET)
 
 
-def record_inbound(context: Context, node: Node, kind: MessageType) -> None:
+def record_inbound(context: Context, node: Node, link: Link, kind: MessageType) -> None:
     """Handle a packet on `node`'s own link. A PONG, or a PING after the handshake, proves it knows us."""
-    if not node.contact.knows_us:
-        age_ms = context.now_ms - max(node.created_ms, node.contact.meet_sent_ms)
-        is_past_handshake = age_ms > links.handshake_timeout_ms(context)
-        if kind is MessageType.PONG or (kind is MessageType.PING and is_past_handshake):
-            contact.record_knows_us(node)
+    if kind is MessageType.PONG:
+        contact.record_knows_us(node)
+    elif kind is MessageType.PING:
+        link.pinged_ms = context.now_ms
+        _review_last_ping(context, node, link)
+
+
+def _review_last_ping(context: Context, node: Node, link: Link) -> None:
+    """Record that `node` knows us if its last PING on `link` came too late to be part of a handshake."""
+    if link.pinged_ms - _handshake_start_ms(node) > links.handshake_timeout_ms(context):
+        contact.record_knows_us(node)
+
+
+def _handshake_start_ms(node: Node) -> int:
+    """Return the last time at which `node` may have begun a handshake with us."""
+    return max(node.created_ms, node.contact.meet_sent_ms)
 
 
 def send_first_extensions(context: Context, node: Node) -> None:

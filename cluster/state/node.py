@@ -42,7 +42,7 @@ class Link:
     has_announced_stop: bool = False
     """Whether its peer, an earlier release, has announced its clean stop on this link or beside it."""
     pinged_ms: int = 0
-    """When we last sent a PING on it."""
+    """The time of its last PING, which is ours on an outbound link and the peer's on an inbound one."""
     pings: int = 0
     """How many PINGs and MEETs we have sent on it."""
     pongs: int = 0

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from shoal.cluster import effects as fx
 from shoal.cluster import events as ev
 from shoal.cluster.bus.messages import Message, MessageType, Ping
@@ -55,6 +57,25 @@ def test_a_ping_during_the_handshake_does_not_stop_the_meets() -> None:
     stage.receive(F, stage.ping(F, MessageType.MEET), inbound=True)
     stage.receive(F, stage.ping(F, MessageType.PING), inbound=True)
     assert count_meets(stage, 2200) == 1
+
+
+@pytest.mark.parametrize(("last_ping_ms", "expected"), [(500, 1), (2500, 0)])
+def test_a_lowered_node_timeout_repeats_meet_only_if_the_last_ping_may_be_part_of_a_handshake(
+    last_ping_ms: int, expected: int
+) -> None:
+    """Valkey drops its link after a MEET from a known node, and refuses CLUSTER FAILOVER without one."""
+    stage = meeting()
+    set_node_timeout(stage, 15_000)
+    assert count_meets(stage, last_ping_ms) == 0
+    stage.receive(F, stage.ping(F, MessageType.PING), inbound=True)
+    assert count_meets(stage, 3000 - last_ping_ms) == 0
+    set_node_timeout(stage, 1000)
+    assert count_meets(stage, 1000) == expected
+
+
+def set_node_timeout(stage: Stage, timeout_ms: int) -> None:
+    stage.machine.settings.node_timeout_ms = timeout_ms
+    stage.step(ev.SettingsChanged())
 
 
 def test_a_node_that_gave_up_on_us_still_becomes_a_member() -> None:
