@@ -139,9 +139,9 @@ async def _remove_drained(cluster: Cluster, node: LiveNode, printer: Printer, *,
         try:
             await _forget(cluster, node.id, printer)
         except ReplyError:  # a node refuses to forget its primary
-            await _check_not_promoted(link, cluster.view)
+            await _check_not_promoted(link, node, cluster.view)
             raise
-        await _check_not_promoted(link, cluster.view)
+        await _check_not_promoted(link, node, cluster.view)
         before = await read_info(link, "replication")
         await _reset(link, printer)
         _warn_of_lost_writes(node, before, await read_info(link, "replication"), printer)
@@ -163,11 +163,12 @@ async def _read_drained(link: Client, node_id: str) -> LiveNode:
     return node
 
 
-async def _check_not_promoted(link: Client, view: Topology) -> None:
+async def _check_not_promoted(link: Client, node: LiveNode, view: Topology) -> None:
     """Raise CliError if a failover has given the node slots while the others were told to forget it."""
-    node = await read_node(link)
-    if node.entry.ranges:
-        member = next(each for each in view.nodes if each.id != node.id).address
+    if (await read_node(link)).entry.ranges:
+        others = [each for each in view.nodes if each.id != node.id]
+        # The advice names the former primary only as a last resort, because it may just have died.
+        member = min(others, key=lambda each: each.id == node.entry.primary_id).address
         raise CliError(
             f"Node {node.address} has just become a primary, but other nodes have forgotten it. Keep clients "
             "off it, and neither reset it nor reassign its slots. Wait for cluster-blacklist-ttl (a minute "

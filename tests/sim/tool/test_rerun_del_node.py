@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from itertools import count
+
 import pytest
 
 from shoal.cli.errors import CliError
@@ -85,40 +87,66 @@ def test_a_finished_removal_cannot_be_repeated(is_running):
         removal.run()
 
 
+def remove_during_takeover(cluster, replica):
+    """Run `shoal del-node`, and promote the replica as soon as the tool tells a node to forget it."""
+    operator = cluster.connect(replica)
+
+    def promote(sent):
+        if b"FORGET\r\n" in sent:
+            operator.send(("CLUSTER", "FAILOVER", "TAKEOVER"))
+        return False
+
+    run_tool(cluster, "del-node", replica.id, kill_after=promote)
+
+
 @pytest.mark.parametrize("has_keys", [True, False])
 def test_a_replica_that_is_promoted_during_its_removal_is_not_reset_and_can_return(has_keys):
     cluster = Cluster(0, (1, 0, 0), cluster_blacklist_ttl=5)
     primary, replica = cluster.shards[0]
     if has_keys:
         cluster.ask_all(primary, [("SET", tag_of(0), "kept"), ("WAIT", 1, 0)])
-    operator = cluster.connect(replica)
-
-    def promote(sent):
-        if b"FORGET\r\n" in sent:
-            operator.send(("CLUSTER", "FAILOVER", "TAKEOVER"))
-        return False
-
-    with pytest.raises(CliError, match="has just become a primary") as refusal:
-        run_tool(cluster, "del-node", replica.id, kill_after=promote)
+    with pytest.raises(CliError, match="has just become a primary"):
+        remove_during_takeover(cluster, replica)
     cluster.run(7000)
-    cluster.ask(replica, *str(refusal.value).partition("send it ")[2].rstrip(".").split())
     cluster.run_until(cluster.is_settled, "all nodes know it again")
     assert cluster.owner_of(0) is replica
     assert cluster.ask(replica, "GET", tag_of(0)) == ("kept" if has_keys else None)
 
 
+def count_requests_before_forget(cluster, replica):
+    requests = []
+    run_tool(cluster, "del-node", replica.id, kill_after=requests.append)
+    return next(index for index, sent in enumerate(requests) if b"FORGET\r\n" in sent)
+
+
+def test_the_advised_meet_brings_back_a_replica_whose_primary_died_during_its_removal():
+    twin, cluster = (Cluster(0, (1, 0, 0), cluster_blacklist_ttl=5) for _ in range(2))
+    last_request = count_requests_before_forget(twin, twin.shards[0][1])
+    primary, replica = cluster.shards[0]
+    other = cluster.shards[1][0]
+    cluster.ask_all(primary, [("SET", tag_of(0), "kept"), ("WAIT", 1, 0)])
+    request_numbers = count(1)
+
+    def fail_over(sent):
+        if next(request_numbers) == last_request:
+            primary.kill()
+            cluster.run_until(lambda: other.view.nodes[replica.id].slot_count, "the replica takes over")
+        return False
+
+    with pytest.raises(CliError, match="has just become a primary") as refusal:
+        run_tool(cluster, "del-node", replica.id, kill_after=fail_over)
+    cluster.run(15_000)
+    assert not other.view.state_ok
+    cluster.ask(replica, *str(refusal.value).partition("send it ")[2].rstrip(".").split())
+    cluster.run_until(lambda: all(node.view.state_ok for node in cluster.alive), "all slots are served")
+    assert cluster.ask(replica, "GET", tag_of(0)) == "kept"
+
+
 def test_the_advice_covers_a_former_primary_that_takes_writes_too():
     cluster = Cluster(0, (1,), cluster_blacklist_ttl=5)
     primary, replica = cluster.nodes
-    operator = cluster.connect(replica)
-
-    def promote(sent):
-        if b"FORGET\r\n" in sent:
-            operator.send(("CLUSTER", "FAILOVER", "TAKEOVER"))
-        return False
-
     with pytest.raises(CliError, match=f"SAVE and stop {address_of(replica)}"):
-        run_tool(cluster, "del-node", replica.id, kill_after=promote)
+        remove_during_takeover(cluster, replica)
     cluster.run(7000)
     assert [cluster.ask(node, "SET", node.id, "value") for node in (primary, replica)] == ["OK", "OK"]
     assert cluster.ask(replica, "SAVE") == "OK"
