@@ -154,6 +154,8 @@ class DatasetCopied:
     primary: str | None
     is_related: bool
     """False if the two datasets are known to have begun separately."""
+    shard_id: str = ""
+    """The shard that the snapshot names, if any."""
 
 
 @dataclass(frozen=True, slots=True)

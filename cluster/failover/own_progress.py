@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from shoal.cluster.durable import terms
 from shoal.cluster.events import ReplicationProgress
-from shoal.cluster.failover import election, manual_failover
+from shoal.cluster.failover import election, manual_failover, shard_data
 from shoal.cluster.failover.context import FailoverContext
 from shoal.cluster.health import abandoned_copy, clean_stops, data_age
 
@@ -21,9 +21,11 @@ def update(context: FailoverContext, event: ReplicationProgress) -> None:
     primary = context.myself.primary
     if primary is not None and event.primary not in (None, primary.id):
         return
-    context.has_shard_data = (
-        context.has_shard_data or primary is None or event.primary_last_seen_ms is not None
-    )
+    if primary is None:
+        context.has_shard_data = True
+    elif not context.has_shard_data and event.primary_last_seen_ms is not None:
+        context.has_shard_data = True
+        shard_data.infer_shard_id(context, context.data_shard)
     if context.has_shard_data and context.view.awaits_copy:
         context.view.awaits_copy = False
         context.persist(fsync=True)

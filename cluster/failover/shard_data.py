@@ -19,6 +19,7 @@ Files of Redis, Valkey and earlier releases have no id. Only for them do the key
 from __future__ import annotations
 
 from shoal.cluster.events import DatasetCopied
+from shoal.cluster.membership import gossip
 from shoal.cluster.slots import SLOT_COUNT
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.node import Node
@@ -76,12 +77,32 @@ def advance(context: Context) -> None:
     context.data_shard = shard_id
 
 
+def infer_shard_id(context: Context, shard_id: str) -> None:
+    """After a sync, take the data's shard ID for that of our primary, if its pings have none.
+
+    How it arises: a node joins our shard and takes over while we are down. It sends a stranger no shard ID,
+    so we make one up, and adopt that as its replica.
+    Why it matters: if we won an election with that ID, no node of our shard would take us for a successor.
+    The former primary would keep its outdated keys, and a repair would bring them back.
+    The rule: the ID in its snapshot replaces a made-up one. So does that of our data after a partial resync.
+    The ID in its pings still overrides both.
+    """
+    primary = context.myself.primary
+    if shard_id and primary is not None and (primary.has_made_up_shard or not primary.shard_id):
+        primary.shard_id = shard_id
+        primary.has_made_up_shard = True
+        gossip.adopt_shard_id(context)
+        context.persist()
+
+
 def on_copied(context: Context, event: DatasetCopied) -> None:
     """Record which shard's data a full sync has brought.
 
     We may have chosen another primary since the sync began, so the id is that of its source.
     """
     source = context.view.nodes.get(event.primary or context.myself.id)
+    if source is context.myself.primary:
+        infer_shard_id(context, event.shard_id)
     context.data_shard = source.shard_id if source is not None else ""
     if not event.is_related and context.view.former_shard_ids:
         context.view.former_shard_ids = frozenset()

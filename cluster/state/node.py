@@ -90,7 +90,7 @@ class Node:
     shard_id: str = ""
     """Empty until its first ping."""
     has_made_up_shard: bool = False
-    """Whether we have picked `shard_id` ourselves, because its pings have none."""
+    """Whether we have picked or inferred `shard_id` ourselves, because its pings have none."""
     zone: str = ""
     """The node's `availability-zone`. It is not saved, because Redis refuses that in nodes.conf."""
     client_address: ClientAddress = NO_CLIENT_ADDRESS

@@ -545,8 +545,9 @@ class ClusterMode:
 
         `is_related` is False if the old and the new dataset are known to have begun separately.
         """
-        self.step(DatasetCopied(self._primary_id, is_related))
-        self._replication.provenance.record_shard(self.machine.data_shard)
+        provenance = self._replication.provenance
+        self.step(DatasetCopied(self._primary_id, is_related, provenance.recorded_shard))
+        provenance.record_shard(self.machine.data_shard)
 
     def open_slots_copied(self, field: bytes) -> None:
         """Adopt the primary's migrating and importing slots from the snapshot of a full sync."""

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from tests.sim.failover.restarts import (
     each_kind_of_file,
     fill,
@@ -9,6 +11,7 @@ from tests.sim.failover.restarts import (
     restarts_with_its_shards_data,
 )
 from tests.sim.nodes.cluster import Cluster, tag_of
+from tests.sim.nodes.node import BUS_PORT
 
 
 def move_slot(cluster, slot, source, target):
@@ -155,3 +158,50 @@ def test_a_forgotten_replica_reports_no_loss_when_a_primary_that_never_knew_it_i
     cluster.run(20_000)
     assert forgotten.view.myself.shard_primary.id == target.id
     assert not [line for line in cluster.log if "discards" in line]
+
+
+@pytest.mark.parametrize("has_missed_writes", [True, False], ids=["full sync", "partial resync"])
+def test_a_replica_keeps_the_shard_id_under_a_successor_that_has_never_met_it(has_missed_writes):
+    """That successor's pings have no shard ID. With a made-up one, nobody would follow this replica."""
+    cluster = Cluster(0, (1, 0, 0), appendonly=False, repl_diskless_sync_delay=0, cluster_node_timeout=5000)
+    primary, replica, *voters = cluster.nodes
+    cluster.ask_all(primary, [("RPUSH", tag_of(0), "job"), ("WAIT", 1, 0)])
+    cluster.connect(replica).send(("SHUTDOWN", "SAVE"))
+    cluster.run(100)
+    if has_missed_writes:
+        fill(cluster, primary, 1, 10)
+    successor = cluster.add_node("10.0.9.9")
+    cluster.ask(successor, "CLUSTER", "MEET", *primary.address)
+    cluster.run_until(lambda: all(successor.id in node.view.nodes for node in cluster.alive), "it has joined")
+    cluster.ask(successor, "CLUSTER", "REPLICATE", primary.id)
+    cluster.run_until(cluster.is_settled, "it has synced")
+    cluster.ask(successor, "CLUSTER", "FAILOVER")
+    cluster.run_until(lambda: successor.server.is_primary and cluster.is_settled(), "it has taken over")
+    cluster.ask(primary, "CONFIG", "SET", "cluster-replica-no-failover", "yes")
+    cluster.network.cut([successor.host], [node.host for node in (primary, *voters)], BUS_PORT)
+    replica.start()
+    cluster.run(2000)
+    assert cluster.ask(replica, "ROLE")[:4] == ["slave", *successor.address, "connected"]
+    assert replica.id not in successor.view.nodes
+    assert successor.server.statistics.snapshots_begun == has_missed_writes
+    assert replica.view.myself.shard_id == successor.view.myself.shard_id
+
+    successor.kill()
+    cluster.network.heal()
+    cluster.run_until(lambda: replica.server.is_primary and cluster.is_settled(), "the replica takes over")
+    assert cluster.ask(replica, "LPOP", tag_of(0)) == "job"
+    successor.start()
+    cluster.run_until(cluster.is_settled, "the successor returns")
+    assert [node.view.myself.shard_primary.id for node in (primary, successor)] == [replica.id] * 2
+
+
+def test_a_replica_does_not_give_its_former_shards_id_to_an_empty_primary_that_has_never_met_it():
+    cluster = Cluster(0, (1, 0, 0), repl_diskless_sync_delay=0, cluster_node_timeout=5000)
+    former, replica, empty, _ = cluster.nodes
+    cluster.ask_all(former, [("SET", tag_of(0), "value"), ("WAIT", 1, 0)])
+    cluster.network.cut([empty.host], [replica.host], BUS_PORT)
+    replica.view.nodes[empty.id].has_made_up_shard = True  # as after a ping without extensions
+    cluster.ask(replica, "CLUSTER", "REPLICATE", empty.id)
+    cluster.run(2000)
+    assert cluster.ask(replica, "ROLE")[:4] == ["slave", *empty.address, "connected"]
+    assert replica.view.myself.shard_id != former.view.myself.shard_id
