@@ -78,8 +78,8 @@ def advance(context: FailoverContext) -> None:
             _request_votes(context, primary, is_manual or is_primary_stale)
         else:
             _win(context, primary, epoch)
-    elif not is_manual and _should_ask_again(context, primary):
-        _request_votes(context, primary, is_primary_stale)
+    elif _should_ask_again(context, primary, is_manual):
+        _request_votes(context, primary, is_manual or is_primary_stale)
     else:
         _log_obstacle(context, "waiting for votes")
 
@@ -96,7 +96,7 @@ def can_start(context: FailoverContext) -> bool:
     return _reason_ineligible(context) is None and context.now_ms >= retry_at_ms(context)
 
 
-def _should_ask_again(context: Context, primary: Node) -> bool:
+def _should_ask_again(context: Context, primary: Node, is_manual: bool) -> bool:
     """Whether to request votes in another epoch, without waiting for the attempt to expire.
 
     How it arises: the replicas of two shards ask in the same epoch, a voter has already left our epoch, or
@@ -104,14 +104,16 @@ def _should_ask_again(context: Context, primary: Node) -> bool:
     Why it matters: the next attempt is four node timeouts away.
     The rule: once we see a sign of one of these, we ask again after a short random wait. A voter may vote
     for the same replica again. Redis does not, so late votes still count, each for its own epoch.
+    A manual failover asks again only if it is forced, and we have learned a newer claim of our primary.
     Why it ends: the wait doubles each time, and an attempt has only a few requests.
     """
     election = context.election
-    may_be_denied = (
-        election.rival_epoch >= election.epoch
-        or context.view.current_epoch > election.epoch
-        or election.claim != (primary.config_epoch, primary.slot_bits)
-    )
+    has_claim_changed = election.claim != (primary.config_epoch, primary.slot_bits)
+    if is_manual:
+        may_be_denied = has_claim_changed and context.manual.is_forced
+    else:
+        is_epoch_taken = election.rival_epoch >= election.epoch or context.view.current_epoch > election.epoch
+        may_be_denied = has_claim_changed or is_epoch_taken
     return may_be_denied and len(election.votes) < MAX_REQUESTS and context.now_ms >= election.repeat_at_ms
 
 
@@ -134,8 +136,7 @@ def give_up(context: Context) -> None:
 
     A manual failover ends too, because its pause has ended with the restart. FORCE needs no pause.
     """
-    is_forced = context.manual.can_start and context.manual.primary_offset is None
-    if not is_forced:
+    if not context.manual.is_forced:
         context.end_manual_failover()
         context.election = Election()
 

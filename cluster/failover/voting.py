@@ -84,14 +84,16 @@ def _correct_epoch(context: Context, candidate: Node, header: Header) -> None:
     """Tell a candidate the config epoch that its primary took while they were out of touch.
 
     Its primary is dead, so nothing else would, and every vote would be denied. A candidate that has missed an
-    import is not told: it would take over the slot without its keys. One with a durable term has them.
+    import is not told: it would take over the slot without its keys. One with a durable term has them,
+    and a forced failover accepts their loss.
     """
     primary = candidate.primary
     if primary is None or not primary.fail or primary.config_epoch <= header.config_epoch:
         return
     entry = context.view.fencing_table.entry(primary.shard_id)
     has_term = entry.members and entry.term.node == candidate.id
-    if has_term or not primary.slot_bits & ~bitmap_to_bits(header.slots):
+    is_forced = MessageFlag.FORCE_ACK in header.message_flags
+    if has_term or is_forced or not primary.slot_bits & ~bitmap_to_bits(header.slots):
         context.send_update(candidate.link, primary)
 
 

@@ -202,8 +202,8 @@ def receive_header(context: SlotContext, sender: Node, header: Header, link: Lin
 def has_missed_import(view: ClusterView, node: Node, slots: bytes) -> bool:
     """Whether an UPDATE gives our primary slots whose keys we may lack. We must not be elected with those.
 
-    Such an UPDATE is ignored. Slots without an owner do not count here. They are checked when the claim is
-    applied (see `slots_not_in_stream`).
+    Such an UPDATE is ignored, except in a forced failover. Slots without an owner do not count here. They are
+    checked when the claim is applied (see `slots_not_in_stream`).
     """
     assigned = bitmap_to_bits(slots) & view.assigned_bits
     return node is view.myself.primary and bool(slots_not_in_stream(view, assigned))

@@ -308,7 +308,9 @@ def receive_update(context: SlotContext, sender: Node, message: Update) -> None:
     node = context.view.nodes.get(message.node)
     if node is None and not _is_outdated(context, message):
         node = gossip.add_by_id(context, message.node, sender, is_replica=False)
-    if node is not None and not handoffs.has_missed_import(context.view, node, message.slots):
+    if node is None:
+        return
+    if context.manual.is_forced or not handoffs.has_missed_import(context.view, node, message.slots):
         _accept_indirect_claim(context, node, message.config_epoch, message.slots)
 
 

@@ -128,6 +128,11 @@ class ManualFailover:
     def active(self) -> bool:
         return self.until_ms > 0
 
+    @property
+    def is_forced(self) -> bool:
+        """On the replica: whether it goes ahead without a pause of its primary, as after FORCE."""
+        return self.can_start and self.primary_offset is None
+
 
 @dataclass(slots=True)
 class MissedImport:

@@ -291,3 +291,21 @@ def test_a_replica_shares_no_snapshot_that_began_before_an_import(has_imported):
     late.start()
     cluster.run_until(lambda: len(late.server.keyspace) == 100, "the late replica has synced")
     assert primary.server.statistics.snapshots_begun == snapshots + has_imported
+
+
+@pytest.mark.parametrize("node_timeout_ms", [TIMEOUT_MS, 15_000])
+def test_a_forced_failover_takes_over_a_missed_import_without_its_keys(node_timeout_ms):
+    shard = Shard(has_layout=False, appendonly=False)
+    cluster = shard.cluster
+    shard.stop_replica()
+    shard.import_slot()
+    cluster.run(TIMEOUT_MS)
+    shard.primary.kill()
+    shard.replica.start()
+    cluster.run(4 * TIMEOUT_MS)
+    assert not shard.replica.server.is_primary
+    for node in cluster.alive:
+        cluster.ask(node, "CONFIG", "SET", "cluster-node-timeout", node_timeout_ms)
+    cluster.ask(shard.replica, "CLUSTER", "FAILOVER", "FORCE")
+    cluster.run_until(cluster.is_settled, "the replica serves all of its shard's slots")
+    assert cluster.ask_all(shard.replica, [("GET", KEY), ("GET", tag_of(SLOT))]) == ["first", None]
