@@ -7,7 +7,7 @@ import errno
 import pytest
 
 from shoal.cluster.state.handoff_state import Stage
-from tests.sim.migration.move import Move
+from tests.sim.migration.move import KEY, Move
 from tests.sim.nodes.cluster import tag_of
 from tests.sim.nodes.node import Node
 from tests.unit.server.client import fields
@@ -69,3 +69,31 @@ def test_a_replica_keeps_a_handoff_that_began_after_its_snapshot():
     replica.after_turn = lambda node: seen.append((node.view.myself.is_replica, stages(node)))
     restart_with_partial_resync(move, replica)
     assert {tuple(each) for is_replica, each in seen if is_replica} == {(Stage.LEAVING,)}
+
+
+@pytest.mark.parametrize("appendonly", [False, True], ids=["snapshot", "AOF"])
+@pytest.mark.parametrize("option", ["FORCE", "TAKEOVER"])
+def test_a_replica_does_not_delete_the_last_copy_of_an_import_whose_end_it_could_not_save(appendonly, option):
+    move = Move((0, 1, 0), appendonly=appendonly)
+    replica = move.shards[1][1]
+    move.ask(move.target, "SET", tag_of(next(iter(move.target.view.myself.slots()))), "stays")
+    move.hold_in_snapshot()
+    move.run_until(lambda: stages(replica) == [Stage.ARRIVING], "the replica has saved the import")
+    replica.nodes_conf.error = OSError(errno.EIO, "Input/output error")
+    replica.pause()
+    move.source.server.config.rdb_key_save_delay = 0
+    move.run_until(lambda: not stages(move.target) and not stages(move.source), "the migration ends")
+    replica.resume()
+    move.run(3000)
+    move.ask(replica, "SAVE")
+    for node in (replica, move.target):
+        node.kill()
+    replica.nodes_conf.error = None
+    replica.start()
+    move.run(3000)
+    move.ask(replica, "CLUSTER", "FAILOVER", option)
+    move.run(3000)
+    assert replica.server.is_primary
+    assert move.ask(replica, "CLUSTER", "GETKEYSINSLOT", 0, 10) == [KEY]
+    if option == "FORCE":
+        assert move.ask(replica, "GET", KEY) == "value"
