@@ -13,7 +13,6 @@ from shoal.cluster.machine import ClusterMachine
 from shoal.cluster.reports import LinkBuffer
 from shoal.cluster.settings import ClusterSettings
 from shoal.cluster.slot_owners.handoffs import slots_in_stages
-from shoal.cluster.slot_sets import slots_of
 from shoal.cluster.state.handoff_state import Handoff, Stage
 from shoal.cluster.state.saved import SavedConfig, restore_view
 from shoal.node.persistence.migration_records import FOREIGN_PEER
@@ -50,8 +49,6 @@ def join_cluster(
     if saved is not None and not server.replication.is_restart_clean:
         # The loaded files are not those of the recorded stop, so they may lack writes.
         saved = replace(saved, clean_stop=None)
-    if saved is not None and saved.handoffs:
-        saved = _without_finished_imports(saved, server.replication.loaded_imports, dataset, now_ms)
     if saved is not None and server.replication.loaded_imports:
         saved = _with_imports(saved, server.replication.loaded_imports, now_ms)
     known_as = None if shown is None else shown.myself
@@ -82,27 +79,6 @@ def join_cluster(
         else:
             server.doubt_log.take_over(None)  # the same, but first drop the list, which may be outdated
     return server.cluster
-
-
-def _without_finished_imports(
-    saved: SavedConfig, imports: list[Handoff], dataset: ServerDataset, now_ms: int
-) -> SavedConfig:
-    """Drop a replica's ARRIVING handoffs for slots whose keys the data files have as ordinary ones.
-
-    Files with a partial copy also have its handoff. If they have the keys without it, the import has ended
-    while nodes.conf could not be saved, and a promotion would delete what may be the last copy. That does not
-    hold for another server's import, which its AOF may not mark.
-    """
-    if restore_view(saved, now_ms).myself.is_primary:
-        return saved
-    unfinished = {each.name for each in imports}
-
-    def is_finished(handoff: Handoff) -> bool:
-        if handoff.stage is not Stage.ARRIVING or handoff.name in unfinished or handoff.peer == FOREIGN_PEER:
-            return False
-        return any(map(dataset.count_keys_in_slot, slots_of(handoff.slots)))
-
-    return replace(saved, handoffs=tuple(each for each in saved.handoffs if not is_finished(each)))
 
 
 def _with_imports(saved: SavedConfig, imports: list[Handoff], now_ms: int) -> SavedConfig:

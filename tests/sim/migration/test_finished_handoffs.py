@@ -97,3 +97,23 @@ def test_a_replica_does_not_delete_the_last_copy_of_an_import_whose_end_it_could
     assert move.ask(replica, "CLUSTER", "GETKEYSINSLOT", 0, 10) == [KEY]
     if option == "FORCE":
         assert move.ask(replica, "GET", KEY) == "value"
+
+
+def test_a_promoted_replica_discards_an_old_snapshots_keys_of_slots_that_were_moving_back():
+    move = Move((1, 0, 0), appendonly=False)
+    primary, replica = move.shards[0]
+    move.ask_all(primary, [("SET", tag_of(200), "stays"), ("WAIT", 1, 0)])
+    move.ask(replica, "SAVE")
+    move.start()
+    move.finish()
+    move.source, move.target = move.target, primary
+    move.hold_in_snapshot()
+    move.run_until(lambda: stages(replica) == [Stage.ARRIVING], "the replica has saved the import")
+    for node in (replica, primary):
+        node.kill()
+    replica.start()
+    assert len(replica.server.keyspace) == 2
+    move.run(3000)
+    move.ask(replica, "CLUSTER", "FAILOVER", "FORCE")
+    move.run_until(move.is_settled, "the replica takes over")
+    assert move.ask(replica, "KEYS", "*") == [tag_of(200)]
