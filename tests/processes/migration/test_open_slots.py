@@ -94,6 +94,8 @@ def half_moved(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[HalfM
         mixed_cluster.introduce(nodes)
         for node, successor in zip((source, target), replicas, strict=True):
             mixed_cluster.replicate(successor, node)
+            # Valkey propagates SETSLOT only if it sees a replica online, which can be after that has synced.
+            wait_until(partial(has_online_replica, node), f"node {node.port} sees its replica online")
         for node in nodes:
             wait_until(partial(mixed_cluster.is_healthy, node), f"node {node.port} is healthy")
         tag = mixed_cluster.key_of(source)
@@ -114,6 +116,10 @@ def half_moved(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[HalfM
         for node in (source, target):
             wait_until(partial(is_copied, node), f"the replica of node {node.port} has all")
         yield moved
+
+
+def has_online_replica(node: Node) -> bool:
+    return "state=online" in node.info("replication").get("slave0", "")
 
 
 def is_copied(node: Node) -> bool:
