@@ -6,8 +6,8 @@ Why it matters: with another shard's data, it must not take over. With its own, 
 The rule:
 - `context.data_shard` is the shard whose data is in memory. It comes from the data files or from a full sync,
   and the server writes it to every snapshot and to the AOF.
-- An empty dataset that is no copy has no shard. Otherwise a node that has lost its files would pass for a
-  copy of an empty shard.
+- An empty dataset has no shard until it is copied. Otherwise a node that has lost its files would pass for
+  a copy of an empty shard.
 - A dataset can get another shard id: a primary starts from a backup, or announces its first id after an
   upgrade from Redis 7.0. The files keep the old id until they are replaced, so nodes.conf lists it in
   `view.former_shard_ids`. The list ends with a change of shards, or when unrelated data arrives.

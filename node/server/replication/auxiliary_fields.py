@@ -13,6 +13,7 @@ from shoal.node.persistence.migration_records import FOREIGN_PEER
 from shoal.node.replication.history import REPLID_SIZE, ResumePoint
 from shoal.node.server.config.versions import REDIS_VERSION
 from shoal.node.server.replication import open_slot_encoding
+from shoal.node.server.replication.provenance import SHARD
 from shoal.node.server.state.context import ServerContext
 from shoal.node.server.writes.replication_stream import ReplicationStream
 
@@ -35,6 +36,9 @@ def snapshot_fields(context: ServerContext, stream: ReplicationStream) -> dict[b
     atomic slot migrations (their handoffs).
     """
     fields = basic_fields(context.keyspace) | context.records.snapshot_fields()
+    if context.cluster is not None and context.gates.is_primary and stream.attached:
+        # Even an empty dataset is the shard's once replicas copy it. They may have no other source of the ID.
+        fields.setdefault(SHARD, context.cluster.view.myself.shard_id.encode())
     history = stream.history
     # `has_diverged`: a write of the primary has failed here, so no partial resync may start from this data.
     if history.backlog is not None and not history.has_diverged:

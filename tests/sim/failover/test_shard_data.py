@@ -205,3 +205,26 @@ def test_a_replica_does_not_give_its_former_shards_id_to_an_empty_primary_that_h
     cluster.run(2000)
     assert cluster.ask(replica, "ROLE")[:4] == ["slave", *empty.address, "connected"]
     assert replica.view.myself.shard_id != former.view.myself.shard_id
+
+
+def test_a_replica_takes_the_shard_id_of_an_empty_primary_that_has_never_met_it():
+    cluster = Cluster(0, (0, 0, 0), repl_diskless_sync_delay=0, cluster_node_timeout=5000)
+    primary, *voters = cluster.nodes
+    replica = cluster.add_node("10.0.9.9")
+    cluster.network.cut([primary.host], [node.host for node in voters], BUS_PORT)
+    cluster.ask(replica, "CLUSTER", "MEET", *voters[0].address)
+    cluster.run_until(lambda: primary.id in replica.view.nodes, "it has heard of the primary")
+    cluster.run(500)
+    cluster.ask(replica, "CLUSTER", "REPLICATE", primary.id)
+    cluster.run(1000)
+    cluster.ask_all(primary, [("RPUSH", tag_of(0), "job"), ("WAIT", 1, 0)])
+    assert replica.id not in primary.view.nodes
+    assert replica.view.myself.shard_id == primary.view.myself.shard_id
+
+    primary.kill()
+    cluster.network.heal()
+    cluster.run_until(lambda: replica.server.is_primary and cluster.is_settled(), "the replica takes over")
+    assert cluster.ask(replica, "LPOP", tag_of(0)) == "job"
+    primary.start()
+    cluster.run_until(cluster.is_settled, "the former primary returns")
+    assert primary.view.myself.shard_primary.id == replica.id
