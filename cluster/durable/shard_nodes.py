@@ -39,9 +39,14 @@ def _is_retired(view: ClusterView, state: TermState, node: Node) -> bool:
     are not enough for that, because the files may have lost the marker that added another.
     The rule: a node that knows the current members retires the failed nodes that are not among them, and
     saves that. It takes one back, and saves that too, before the node can become a member again.
+    A node without a marker has learned nothing new about the members, so it keeps what it has saved.
     """
     marker = state.marker
-    if not node.fail or marker is None or node.id in marker.ids:
+    if not node.fail:
+        return False
+    if marker is None:
+        return node.id in view.retired
+    if node.id in marker.ids:
         return False
     return node.id in view.retired or not (state.is_recovering or node.failure.is_in_restart_grace)
 

@@ -117,8 +117,26 @@ def test_a_replaced_node_does_not_block_a_restart_after_a_power_failure():
     assert first_read(cluster) == "confirmed"
 
 
-def test_a_replaced_node_counts_again_when_it_returns():
+@pytest.mark.parametrize("emptied", [0, 1], ids=["primary", "replica"])
+def test_a_replaced_node_stays_retired_on_a_member_that_restarts_without_data(emptied):
+    cluster, members, _ = replace_lost_replica(**SNAPSHOTS)
+    cluster.ask(members[0], "SET", KEY, "confirmed")
+    cluster.run(2000)
+    for node in members:
+        cluster.ask(node, "SAVE")
+    for node in members:
+        node.kill(loses_power=True)
+    members[emptied].storage.erase(keep={"nodes.conf"})
+    for node in members:
+        node.start()
+    assert members[emptied].server.replication.stream.marker is None
+    assert first_read(cluster) == "confirmed"
+
+
+@pytest.mark.parametrize("members_have_data", [True, False])
+def test_a_replaced_node_counts_again_when_it_returns(members_have_data):
     cluster, members, returned = replace_lost_replica(**SNAPSHOTS)
+    cluster.run_until(lambda: returned.id in members[0].view.retired, "it is retired")
     for node in members:
         cluster.ask(node, "SAVE")
     returned.start()
@@ -128,6 +146,9 @@ def test_a_replaced_node_counts_again_when_it_returns():
     cluster.ask(returned, "SAVE")
     for node in (*members, returned):
         node.kill(loses_power=True)
+    if not members_have_data:
+        for node in members:
+            node.storage.erase(keep={"nodes.conf"})
     for _ in range(2):
         for node in members:
             node.start()
