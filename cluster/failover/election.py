@@ -15,7 +15,14 @@ from shoal.cluster.failover.context import FailoverContext
 from shoal.cluster.health import copy_status, data_age, leader, records, replica_progress
 from shoal.cluster.health.copy_status import CopyStatus, Takeover
 from shoal.cluster.membership import pings
-from shoal.cluster.slot_owners import dropped_slots, epochs, old_files, open_slots, own_role
+from shoal.cluster.slot_owners import (
+    dropped_slots,
+    epochs,
+    inherited_handoffs,
+    old_files,
+    open_slots,
+    own_role,
+)
 from shoal.cluster.slot_owners.context import Promotion
 from shoal.cluster.state.context import Context, Election
 from shoal.cluster.state.history import Kind
@@ -432,6 +439,7 @@ def take_over(context: FailoverContext, primary: Node) -> None:
     """Replace our primary without votes, for CLUSTER FAILOVER TAKEOVER or a disaster recovery."""
     epochs.set_own(context, epochs.next_epoch(context))
     terms.begin_takeover(context)
+    inherited_handoffs.spare_unconfirmed(context)
     replace_primary(context, primary)
 
 
@@ -456,6 +464,7 @@ def replace_primary(context: FailoverContext, primary: Node, *, may_undo: bool =
         if node.shard_primary.owns_slots and node.shard_primary is not primary
     )
     context.promotion = Promotion(context.myself.config_epoch, primary, outsiders)
+    inherited_handoffs.spare_unclaimed(context)
     dropped_slots.leave_out(context, primary)
     slots = primary.slot_bits
     replica_progress.note_predecessor(context, primary)

@@ -41,6 +41,8 @@ class Stage(Enum):
 
 PAUSED_ON_SOURCE = (Stage.LEAVING, Stage.GIVEN)
 """The stages in which the source has its copy, but must not serve it."""
+DELETING = (Stage.TRIMMING, Stage.ARRIVING, Stage.DISCARDING)
+"""The stages in which a promoted replica deletes its copy."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -52,6 +52,13 @@ class Move(Cluster):
         self.network.cut([primary.host], [replica.host])
         return replica
 
+    def crash_and_restart(self, replica: Node, *others: Node) -> None:
+        """Kill these nodes. Only the replica returns, with a nodes.conf that it can save again."""
+        for node in (*others, replica):
+            node.kill()
+        replica.nodes_conf.error = None
+        replica.start()
+
     def finish(self) -> dict:
         self.network.heal()
         self.source.server.config.rdb_key_save_delay = 0

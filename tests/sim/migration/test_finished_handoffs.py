@@ -10,6 +10,7 @@ from shoal.cluster.state.handoff_state import Stage
 from tests.sim.migration.move import KEY, Move
 from tests.sim.nodes.cluster import tag_of
 from tests.sim.nodes.node import Node
+from tests.sim.nodes.tool import run_tool
 from tests.unit.server.client import fields
 
 
@@ -24,9 +25,7 @@ def full_syncs_of(move: Move, primary: Node) -> str:
 def restart_with_partial_resync(move: Move, replica: Node) -> None:
     primary = move.shards[0 if replica in move.shards[0] else 1][0]
     full_syncs = full_syncs_of(move, primary)
-    replica.kill()
-    replica.nodes_conf.error = None
-    replica.start()
+    move.crash_and_restart(replica)
     assert stages(replica)
     move.run(3000)
     assert full_syncs_of(move, primary) == full_syncs
@@ -71,32 +70,143 @@ def test_a_replica_keeps_a_handoff_that_began_after_its_snapshot():
     assert {tuple(each) for is_replica, each in seen if is_replica} == {(Stage.LEAVING,)}
 
 
-@pytest.mark.parametrize("appendonly", [False, True], ids=["snapshot", "AOF"])
-@pytest.mark.parametrize("option", ["FORCE", "TAKEOVER"])
-def test_a_replica_does_not_delete_the_last_copy_of_an_import_whose_end_it_could_not_save(appendonly, option):
-    move = Move((0, 1, 0), appendonly=appendonly)
-    replica = move.shards[1][1]
-    move.ask(move.target, "SET", tag_of(next(iter(move.target.view.myself.slots()))), "stays")
-    move.hold_in_snapshot()
-    move.run_until(lambda: stages(replica) == [Stage.ARRIVING], "the replica has saved the import")
-    replica.nodes_conf.error = OSError(errno.EIO, "Input/output error")
-    replica.pause()
+def miss_an_import(move: Move, replica: Node, stage: Stage) -> None:
+    """Let the replica store the keys of an import, while its nodes.conf stays at an earlier stage."""
+    primary = move.target
+    move.ask(primary, "SET", tag_of(next(iter(primary.view.myself.slots()))), "stays")
+
+    def break_nodes_conf(node):
+        if stages(replica) == [stage] and not node.nodes_conf.error:
+            node.nodes_conf.error = OSError(errno.EIO, "Input/output error")
+            node.pause()
+
+    if stage is Stage.TRIMMING:
+        move.start()
+        move.finish()
+        move.source, move.target = move.target, move.source
+    replica.after_turn = break_nodes_conf
+    if stage is Stage.TRIMMING:
+        move.start()
+    else:
+        move.hold_in_snapshot()
+    if stage is Stage.DISCARDING:
+        move.ask(move.source, "CLUSTER", "CANCELSLOTMIGRATIONS")
+    move.run_until(lambda: replica.nodes_conf.error, "the replica has saved the stage")
     move.source.server.config.rdb_key_save_delay = 0
     move.run_until(lambda: not stages(move.target) and not stages(move.source), "the migration ends")
+    if stage is Stage.TRIMMING:
+        move.source, move.target = move.target, move.source
+    if stage is not Stage.ARRIVING:
+        move.start()
+        move.run_until(lambda: move.status()["state"] == "success", "the slots are here")
+    replica.after_turn = lambda node: None
     replica.resume()
     move.run(3000)
     move.ask(replica, "SAVE")
-    for node in (replica, move.target):
-        node.kill()
-    replica.nodes_conf.error = None
-    replica.start()
+
+
+each_kind_of_file = pytest.mark.parametrize("appendonly", [False, True], ids=["snapshot", "AOF"])
+
+
+@each_kind_of_file
+def test_a_replica_serves_an_import_whose_end_it_could_not_save_after_a_forced_failover(appendonly):
+    move = Move((0, 1, 0), appendonly=appendonly)
+    replica = move.shards[1][1]
+    miss_an_import(move, replica, Stage.ARRIVING)
+    move.crash_and_restart(replica, move.target)
     move.run(3000)
-    move.ask(replica, "CLUSTER", "FAILOVER", option)
+    move.ask(replica, "CLUSTER", "FAILOVER", "FORCE")
     move.run(3000)
     assert replica.server.is_primary
+    assert move.ask(replica, "GET", KEY) == "value"
+
+
+@each_kind_of_file
+@pytest.mark.parametrize("is_source_up", [True, False], ids=["source up", "source down"])
+@pytest.mark.parametrize("stage", [Stage.ARRIVING, Stage.DISCARDING, Stage.TRIMMING])
+def test_an_outdated_handoff_does_not_delete_the_last_copy_after_a_takeover(appendonly, is_source_up, stage):
+    move = Move((0, 1, 0), appendonly=appendonly)
+    replica = move.shards[1][1]
+    miss_an_import(move, replica, stage)
+    move.crash_and_restart(replica, move.target, *([] if is_source_up else [move.source]))
+    assert stages(replica) == [stage]
+    move.run(3000)
+    move.ask(replica, "CLUSTER", "FAILOVER", "TAKEOVER")
+    move.run(5000)
+    assert_keeps_key(move, replica)
+
+
+def assert_keeps_key(move: Move, replica: Node) -> None:
+    move.run_until(lambda: not stages(replica), "the handoff ends")
     assert move.ask(replica, "CLUSTER", "GETKEYSINSLOT", 0, 10) == [KEY]
-    if option == "FORCE":
-        assert move.ask(replica, "GET", KEY) == "value"
+
+
+@pytest.mark.parametrize("when", ["before", "after"])
+def test_the_last_copy_survives_another_restart_around_the_takeover(when):
+    move = Move((0, 1, 0), appendonly=False)
+    replica = move.shards[1][1]
+    miss_an_import(move, replica, Stage.ARRIVING)
+    move.crash_and_restart(replica, move.target, move.source)
+    if when == "after":
+        move.ask(replica, "CLUSTER", "FAILOVER", "TAKEOVER")
+    move.run(500)
+    move.ask(replica, "SAVE")
+    move.crash_and_restart(replica)
+    if when == "before":
+        move.ask(replica, "CLUSTER", "FAILOVER", "TAKEOVER")
+    move.run(3000)
+    assert_keeps_key(move, replica)
+
+
+def test_a_replica_that_was_down_at_the_end_of_an_import_keeps_what_it_has():
+    move = Move((0, 1, 0), appendonly=True)
+    replica = move.shards[1][1]
+    move.hold_in_snapshot()
+    move.run(1500)
+    replica.kill()
+    move.source.server.config.rdb_key_save_delay = 0
+    move.run_until(lambda: not stages(move.target) and not stages(move.source), "the migration ends")
+    move.target.kill()
+    replica.start()
+    move.ask(replica, "CLUSTER", "FAILOVER", "TAKEOVER")
+    assert_keeps_key(move, replica)
+
+
+def test_a_takeover_keeps_the_keys_of_slots_that_were_forced_on_a_third_shard():
+    move = Move((0, 1, 0), appendonly=True)
+    replica, third = move.shards[1][1], move.shards[2][0]
+    miss_an_import(move, replica, Stage.ARRIVING)
+    replica.kill()
+    move.target.kill()
+    move.ask_all(third, [("CLUSTER", "SETSLOT", 0, "NODE", third.id), ("CLUSTER", "BUMPEPOCH")])
+    replica.nodes_conf.error = None
+    replica.start()
+    move.run_until(lambda: replica.view.slot_owner[0].id == third.id, "it has heard the third shard")
+    move.ask(replica, "CLUSTER", "FAILOVER", "TAKEOVER")
+    assert_keeps_key(move, replica)
+
+
+def test_a_restarted_target_deletes_its_partial_copy_although_the_source_is_down():
+    move = Move(appendonly=True)
+    move.hold_in_snapshot()
+    move.run(1500)
+    move.crash_and_restart(move.target, move.source)
+    assert len(move.target.server.keyspace) == 1
+    move.run_until(lambda: not stages(move.target), "the handoff ends")
+    assert not len(move.target.server.keyspace)
+
+
+def test_a_forced_repair_serves_no_partial_copy_of_a_replica_that_has_seen_the_source_fail():
+    move = Move((0, 1, 0), appendonly=True)
+    move.hold_in_snapshot()
+    move.run(1500)
+    move.source.kill()
+    move.target.kill()
+    move.run(6000)
+    replica = move.shards[1][1]
+    assert len(replica.server.keyspace) == 1
+    assert run_tool(move, "fix", "--fix-with-unreachable-primaries", "--yes", first=replica)[0] == 0
+    assert move.ask(move.owner_of(0), "GET", KEY) is None
 
 
 def test_a_promoted_replica_discards_an_old_snapshots_keys_of_slots_that_were_moving_back():
@@ -109,9 +219,7 @@ def test_a_promoted_replica_discards_an_old_snapshots_keys_of_slots_that_were_mo
     move.source, move.target = move.target, primary
     move.hold_in_snapshot()
     move.run_until(lambda: stages(replica) == [Stage.ARRIVING], "the replica has saved the import")
-    for node in (replica, primary):
-        node.kill()
-    replica.start()
+    move.crash_and_restart(replica, primary)
     assert len(replica.server.keyspace) == 2
     move.run(3000)
     move.ask(replica, "CLUSTER", "FAILOVER", "FORCE")

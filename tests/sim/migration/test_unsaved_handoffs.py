@@ -18,10 +18,7 @@ def with_replica(files):
 
 
 def crash_shard_and_promote(move, replica):
-    move.target.kill()
-    replica.kill()
-    replica.nodes_conf.error = None
-    replica.start()
+    move.crash_and_restart(replica, move.target)
     move.run_until(lambda: replica.view.myself.owns_slots, "the replica takes over")
 
 

@@ -91,7 +91,10 @@ class Completion:
         yield from self._snapshots.save(job)
 
     def _work(self, job: Job, handoff: Handoff) -> Steps:
-        """Do the work of the handoff's current stage."""
+        """Do the work of the handoff's current stage.
+
+        An import that is still ARRIVING here has lost its connection, so it can only be discarded.
+        """
         now_ms = self._context.keyspace.now_ms
         match handoff.stage:
             case Stage.LEAVING | Stage.GIVEN:
@@ -106,7 +109,7 @@ class Completion:
                     while awaits_failed_source(self._view, handoff):
                         yield WAIT
             case Stage.ARRIVING:
-                self._abandon_import(handoff)
+                self._journal.write(replace(handoff, stage=Stage.DISCARDING))
             case Stage.TRIMMING | Stage.DISCARDING:
                 if handoff.is_export:
                     job.decide(State.SUCCESS)
@@ -118,17 +121,6 @@ class Completion:
                     )
                 job.enter(State.CLEANING_UP, now_ms)
                 yield from self._delete_copy(job, handoff)
-
-    def _abandon_import(self, handoff: Handoff) -> None:
-        """Discard an import that has lost its connection, except for slots that the source has given up.
-
-        Our former primary may have got those, and a replica that could not save nodes.conf still has this
-        stage after a restart. Their keys may be the last copy, so they stay as stray keys.
-        """
-        if slots := handoff.slots & ~self._view.unclaimed_bits:
-            self._journal.write(replace(handoff, stage=Stage.DISCARDING, slots=slots))
-        else:
-            self._journal.drop(handoff.name)
 
     def _claim(self, handoff: Handoff) -> Steps:
         """On the target, take ownership of the slots once the handoff is saved and replicated."""

@@ -1,0 +1,58 @@
+"""Keeps a promoted replica from deleting the last copy of a slot because of an outdated handoff.
+
+How it arises: a replica misses the end of a migration, or cannot save it. It takes over before it has synced.
+Why it matters: its shard may have got the slots since, so that the hidden keys exist nowhere else.
+The rule: at the promotion, the slots that nobody claims leave their handoffs, and their keys become stray
+keys. In an election, the voters would tell us of a missed import. Without one, we delete only what the other
+shard of the migration has claimed since our start. The change is saved together with the promotion.
+
+A restarted primary needs no such rule, because it takes no step before it has saved its handoff.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from shoal.cluster.effects import Level
+from shoal.cluster.events import DropHandoff, SaveHandoff
+from shoal.cluster.slot_owners import handoffs
+from shoal.cluster.slot_owners.context import SlotContext
+from shoal.cluster.state.handoff_state import DELETING, Handoff, format_ranges
+from shoal.cluster.state.shards import peer_shard
+
+
+def spare_unclaimed(context: SlotContext) -> None:
+    """Keep the hidden keys of slots that have no owner, or that their owner has stopped claiming."""
+    view = context.view
+    for handoff in list(view.handoffs.values()):
+        _spare(context, handoff, view.unclaimed_bits | ~view.assigned_bits)
+
+
+def spare_unconfirmed(context: SlotContext) -> None:
+    """Keep the hidden keys of slots that the migration's other shard has not claimed since our start.
+
+    A third shard may have got them by force. If the other shard is unknown, as with Redis, any claim counts.
+    """
+    view = context.view
+    for handoff in list(view.handoffs.values()):
+        confirmed = 0
+        for node in peer_shard(view, handoff).nodes or view.others():
+            if node.contact.data_received_ms:
+                confirmed |= node.slot_bits
+        _spare(context, handoff, ~confirmed)
+
+
+def _spare(context: SlotContext, handoff: Handoff, slots: int) -> None:
+    """Take these slots out of a handoff, if it would delete their keys."""
+    spared = slots & handoff.slots & handoffs.hidden_slots(context.view)
+    if handoff.stage not in DELETING or not spared:
+        return
+    context.log(
+        Level.WARNING,
+        f"Keeping any keys of the slots {format_ranges(spared)} as stray keys, because their owner may lack"
+        " them. They are from a slot migration, and may be incomplete or outdated.",
+    )
+    if spared == handoff.slots:
+        handoffs.handle(context, DropHandoff(handoff.name))
+    else:
+        handoffs.handle(context, SaveHandoff(replace(handoff, slots=handoff.slots & ~spared)))
