@@ -33,6 +33,11 @@ def test_a_fault_in_durable_mode_loses_no_write(fault):
     Trial(seed, fault, step, is_durable=True).run()
 
 
+def test_a_replaced_target_may_lose_a_write_that_only_some_of_its_replicas_have_confirmed():
+    """The drained source's replica joins the target and is elected, while the first one is cut off."""
+    Trial(448347, "late-claim", 233).run()
+
+
 @pytest.mark.parametrize(("seed", "fault"), [(38, "restart"), (56, "crash"), (74, "crash")])
 def test_two_primaries_of_a_new_durable_shard_do_not_follow_each_other(seed, fault):
     def is_outranked_in_first_import(context):

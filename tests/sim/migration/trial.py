@@ -177,11 +177,8 @@ class Trial:
         if write.node in self._without_power:
             return False
         is_planned = self._fault == "manual-failover"
-        return (
-            is_planned
-            or write.node not in self._replaced
-            or write.replicas >= len(self._shard_of(write.node)) - 1
-        )
+        all_replicas = max(len(self._shard_of(write.node)) - 1, write.requested_replicas)
+        return is_planned or write.node not in self._replaced or write.replicas >= all_replicas
 
     # --- faults ------------------------------------------------------------------------------------
 

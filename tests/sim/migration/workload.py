@@ -33,6 +33,8 @@ class Write:
     node: Node
     replicas: int
     """The reply of the WAIT that followed."""
+    requested_replicas: int
+    """The argument of that WAIT. It grows when the nodes of a drained source join the target."""
 
 
 class Place(NamedTuple):
@@ -103,7 +105,7 @@ class Workload:
             following = node
             if replies and isinstance(replies[0], int):
                 waited = replies[1] if replies[1:] and isinstance(replies[1], int) else 0
-                self.acknowledged.append(Write(token, node, waited))
+                self.acknowledged.append(Write(token, node, waited, requested))
             else:
                 self.errors.update(str(reply).split()[0] for reply in replies[:1])
                 named = [each for each in cluster.nodes if f" {each.host}:" in str(replies[:1])]
@@ -117,7 +119,8 @@ class Workload:
             cluster, token, client = self._cluster, str(next(self._tokens)), self._clients.get((place, node))
             if client is None or not client.socket.is_open:
                 client = self._clients[place, node] = self._connect(place, node)
-            wait = ("WAIT", len(node.view.myself.replicas), 20)
+            requested = len(node.view.myself.replicas)
+            wait = ("WAIT", requested, 20)
             client.exchange([("RPUSH", place.list_key, token), wait], done)
 
     def stop(self) -> None:
