@@ -134,6 +134,14 @@ def _persist(context: SlotContext) -> None:
         context.emit(PersistConfig(fsync=False, fsync_in_background=True))
 
 
+def remove_slots(context: SlotContext, handoff: Handoff, slots: int) -> None:
+    """Take some of its slots out of a handoff, and delete it if none is left."""
+    if slots == handoff.slots:
+        _drop(context, handoff.name)
+    else:
+        _save(context, replace(handoff, slots=handoff.slots & ~slots))
+
+
 def drop_all(context: SlotContext) -> None:
     """Delete all handoffs, when this node leaves its shard or copies its primary's."""
     for name in list(context.view.handoffs):
@@ -346,10 +354,7 @@ def _exclude_returned(context: SlotContext, handoff: Handoff) -> bool:
 
 def _exclude(context: SlotContext, handoff: Handoff, slots: int) -> None:
     """Remove slots from a handoff, and keep any of their keys for a repair."""
-    if slots == handoff.slots:
-        _drop(context, handoff.name)
-    else:
-        _save(context, replace(handoff, slots=handoff.slots & ~slots))
+    remove_slots(context, handoff, slots)
     for owner in context.view.others():
         open_slots.keep_lost_keys(context, owner, slots & owner.slot_bits)
 

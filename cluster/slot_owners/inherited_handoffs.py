@@ -11,10 +11,7 @@ A restarted primary needs no such rule, because it takes no step before it has s
 
 from __future__ import annotations
 
-from dataclasses import replace
-
 from shoal.cluster.effects import Level
-from shoal.cluster.events import DropHandoff, SaveHandoff
 from shoal.cluster.slot_owners import handoffs
 from shoal.cluster.slot_owners.context import SlotContext
 from shoal.cluster.state.handoff_state import DELETING, Handoff, format_ranges
@@ -52,7 +49,4 @@ def _spare(context: SlotContext, handoff: Handoff, slots: int) -> None:
         f"Keeping any keys of the slots {format_ranges(spared)} as stray keys, because their owner may lack"
         " them. They are from a slot migration, and may be incomplete or outdated.",
     )
-    if spared == handoff.slots:
-        handoffs.handle(context, DropHandoff(handoff.name))
-    else:
-        handoffs.handle(context, SaveHandoff(replace(handoff, slots=handoff.slots & ~spared)))
+    handoffs.remove_slots(context, handoff, spared)
