@@ -70,45 +70,74 @@ def test_a_replica_keeps_a_handoff_that_began_after_its_snapshot():
     assert {tuple(each) for is_replica, each in seen if is_replica} == {(Stage.LEAVING,)}
 
 
-def miss_an_import(move: Move, replica: Node, stage: Stage) -> None:
-    """Let the replica store the keys of an import, while its nodes.conf stays at an earlier stage."""
-    primary = move.target
-    move.ask(primary, "SET", tag_of(next(iter(primary.view.myself.slots()))), "stays")
+def stall_at(move: Move, replica: Node, stage: Stage, begin) -> None:
+    """Pause the replica and break its nodes.conf, once `begin` has led it to save this stage."""
 
     def break_nodes_conf(node):
         if stages(replica) == [stage] and not node.nodes_conf.error:
             node.nodes_conf.error = OSError(errno.EIO, "Input/output error")
             node.pause()
 
-    if stage is Stage.TRIMMING:
-        move.start()
-        move.finish()
-        move.source, move.target = move.target, move.source
     replica.after_turn = break_nodes_conf
-    if stage is Stage.TRIMMING:
-        move.start()
-    else:
-        move.hold_in_snapshot()
-    if stage is Stage.DISCARDING:
-        move.ask(move.source, "CLUSTER", "CANCELSLOTMIGRATIONS")
+    begin()
     move.run_until(lambda: replica.nodes_conf.error, "the replica has saved the stage")
+    replica.after_turn = lambda node: None
+    let_migration_end(move)
+
+
+def let_migration_end(move: Move) -> None:
     move.source.server.config.rdb_key_save_delay = 0
     move.run_until(lambda: not stages(move.target) and not stages(move.source), "the migration ends")
-    if stage is Stage.TRIMMING:
-        move.source, move.target = move.target, move.source
-    if stage is not Stage.ARRIVING:
-        move.start()
-        move.run_until(lambda: move.status()["state"] == "success", "the slots are here")
-    replica.after_turn = lambda node: None
+
+
+def import_again(move: Move) -> None:
+    move.start()
+    move.run_until(lambda: move.status()["state"] == "success", "the slots are here")
+
+
+def stall_in_import(move: Move, replica: Node) -> None:
+    stall_at(move, replica, Stage.ARRIVING, move.hold_in_snapshot)
+
+
+def stall_in_cancelled_import(move: Move, replica: Node) -> None:
+    def cancel_an_import():
+        move.hold_in_snapshot()
+        move.ask(move.source, "CLUSTER", "CANCELSLOTMIGRATIONS")
+
+    stall_at(move, replica, Stage.DISCARDING, cancel_an_import)
+    import_again(move)
+
+
+def stall_in_export(move: Move, replica: Node) -> None:
+    move.start()
+    move.finish()
+    move.source, move.target = move.target, move.source
+    stall_at(move, replica, Stage.TRIMMING, move.start)
+    move.source, move.target = move.target, move.source
+    import_again(move)
+
+
+STALLS = {
+    Stage.ARRIVING: stall_in_import,
+    Stage.DISCARDING: stall_in_cancelled_import,
+    Stage.TRIMMING: stall_in_export,
+}
+
+
+def miss_an_import(move: Move, replica: Node, stage: Stage) -> None:
+    """Let the replica store the keys of an import, while its nodes.conf stays at an earlier stage."""
+    primary = move.target
+    move.ask(primary, "SET", tag_of(next(iter(primary.view.myself.slots()))), "stays")
+    STALLS[stage](move, replica)
     replica.resume()
     move.run(3000)
     move.ask(replica, "SAVE")
 
 
-each_kind_of_file = pytest.mark.parametrize("appendonly", [False, True], ids=["snapshot", "AOF"])
+with_and_without_aof = pytest.mark.parametrize("appendonly", [False, True], ids=["snapshot", "AOF"])
 
 
-@each_kind_of_file
+@with_and_without_aof
 def test_a_replica_serves_an_import_whose_end_it_could_not_save_after_a_forced_failover(appendonly):
     move = Move((0, 1, 0), appendonly=appendonly)
     replica = move.shards[1][1]
@@ -119,11 +148,12 @@ def test_a_replica_serves_an_import_whose_end_it_could_not_save_after_a_forced_f
     move.run(3000)
     assert replica.server.is_primary
     assert move.ask(replica, "GET", KEY) == "value"
+    assert_keeps_key(move, replica)
 
 
-@each_kind_of_file
+@with_and_without_aof
 @pytest.mark.parametrize("is_source_up", [True, False], ids=["source up", "source down"])
-@pytest.mark.parametrize("stage", [Stage.ARRIVING, Stage.DISCARDING, Stage.TRIMMING])
+@pytest.mark.parametrize("stage", STALLS)
 def test_an_outdated_handoff_does_not_delete_the_last_copy_after_a_takeover(appendonly, is_source_up, stage):
     move = Move((0, 1, 0), appendonly=appendonly)
     replica = move.shards[1][1]
@@ -138,6 +168,7 @@ def test_an_outdated_handoff_does_not_delete_the_last_copy_after_a_takeover(appe
 
 def assert_keeps_key(move: Move, replica: Node) -> None:
     move.run_until(lambda: not stages(replica), "the handoff ends")
+    assert replica.server.is_primary
     assert move.ask(replica, "CLUSTER", "GETKEYSINSLOT", 0, 10) == [KEY]
 
 
@@ -164,8 +195,7 @@ def test_a_replica_that_was_down_at_the_end_of_an_import_keeps_what_it_has():
     move.hold_in_snapshot()
     move.run(1500)
     replica.kill()
-    move.source.server.config.rdb_key_save_delay = 0
-    move.run_until(lambda: not stages(move.target) and not stages(move.source), "the migration ends")
+    let_migration_end(move)
     move.target.kill()
     replica.start()
     move.ask(replica, "CLUSTER", "FAILOVER", "TAKEOVER")

@@ -62,6 +62,7 @@ class Trial:
     def __init__(self, seed: int, fault: str = "", at_step: int = -1, *, is_durable: bool = False) -> None:
         layout, self._is_durable = LAYOUTS[seed % len(LAYOUTS)], is_durable
         source, target, *others = layout.replicas
+        self.acknowledged: list[Write] = []
         self.cluster = Cluster(
             seed,
             (max(source, is_durable), max(target, is_durable), *others),
@@ -90,6 +91,7 @@ class Trial:
         if self.full_nodes is not None:
             self._fill(self.full_nodes)
         workload = Workload(cluster, self._slots, self._databases, has_expiry=self.full_nodes is None)
+        self.acknowledged = workload.acknowledged
         started_ms = cluster.scheduler.now
         for node in (*self.source, *self.target):
             node.fsync_aof()
