@@ -98,7 +98,9 @@ class Ending:
         cluster = self._cluster
         for node in filter(cluster.is_half_removed, cluster.members):
             is_needed = node.view.myself.is_primary and (node.view.myself.slot_count or _keys_of(node))
-            if not (is_needed or cluster.replicas_of(node)):
+            # The replicas of a node that the tool has reset follow an ID that is gone.
+            has_replicas = node.id == cluster.leaving[node] and cluster.replicas_of(node)
+            if not (is_needed or has_replicas):
                 cluster.record(f"finish the removal of {node}")
                 cluster.removed.append(node)
                 self._operator.switch_off(node)

@@ -31,6 +31,12 @@ def test_planned_operations_lose_nothing_on_slow_machines():
     StalledTrial(21).run()
 
 
+def test_the_operator_moves_the_stopped_replica_of_a_primary_that_an_interrupted_removal_has_reset():
+    trial = StalledTrial(873406204)
+    trial.run()
+    assert any("10.0.1.1: CLUSTER REPLICATE" in line for line in trial.cluster.log)
+
+
 def test_the_operator_does_not_finish_while_a_durable_shard_has_no_replica():
     trial = Trial(0, is_durable=True)
     cluster = trial.cluster
