@@ -42,7 +42,10 @@ CONDITIONS = (
         "catching-up", Stops.KEYS, "catching up with the shared state", messages.catching_up_remedy,
         when=lambda g: g.awaits_shared_state and not g.loading, health=health.catching_up)),
 
-    Condition("no-primary", Stops.ROLLOUT, messages.no_primary, _START_NODES, when=lambda g: g.is_primary),
+    Condition(
+        "no-primary", Stops.ROLLOUT, messages.no_primary,
+        f"{_START_NODES} If its primary was removed, give it another with CLUSTER REPLICATE.",
+        when=lambda g: g.is_primary),
     Condition(
         "cannot-keep-copy", Stops.ROLLOUT, messages.cannot_keep_copy,
         "Move the files *.kept-* out of its data directory, and free space there. To drop those keys instead,"

@@ -177,6 +177,22 @@ def replica_whose_primary_has_lost_its_address():
     primary.start()
 
 
+@provokes("no-primary", advice="CLUSTER REPLICATE")
+def replica_that_was_down_when_its_primary_was_removed():
+    cluster = Cluster(1, (1, 0, 0), (3, 8000, 8381), cluster_allow_replica_migration=False)
+    (primary, node), (other,), _ = cluster.shards
+    node.kill()
+    cluster.run(10_000)
+    assert run_tool(cluster, "del-node", primary.id, "--yes", first=other)[0] == 0
+    node.start()
+    cluster.run(2000)
+    node.kill()
+    node.start()
+    yield cluster, node
+    primary.kill()
+    cluster.ask(node, "CLUSTER", "REPLICATE", other.id)
+
+
 @provokes("recovering", "no-term", "data-in-doubt", shown_as="durable-waiting", advice="Start or reconnect")
 def durable_primary_after_a_power_failure():
     cluster, node, replica = start(1, (), cluster_durable_replicas=1)
