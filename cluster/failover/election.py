@@ -440,6 +440,7 @@ def take_over(context: FailoverContext, primary: Node) -> None:
     epochs.set_own(context, epochs.next_epoch(context))
     terms.begin_takeover(context)
     inherited_handoffs.spare_unconfirmed(context)
+    inherited_handoffs.doubt_unless_in_sync(context, primary)
     replace_primary(context, primary)
 
 

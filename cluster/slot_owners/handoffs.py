@@ -116,6 +116,7 @@ def _save(context: SlotContext, handoff: Handoff) -> None:
 def _drop(context: SlotContext, name: str) -> None:
     """Delete a handoff."""
     context.view.handoffs.pop(name, None)
+    context.view.doubted_handoffs -= {name}
     if not context.view.handoffs:
         context.last_headers.clear()
     context.changed()

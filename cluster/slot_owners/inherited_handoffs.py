@@ -6,6 +6,10 @@ The rule: at the promotion, the slots that nobody claims leave their handoffs, a
 keys. In an election, the voters would tell us of a missed import. Without one, we delete only what the other
 shard of the migration has claimed since our start. The change is saved together with the promotion.
 
+Even that claim may be outdated, or an operator may have forced it. We cannot tell that from an unfinished
+import, whose values may be truncated and must not be served. So unless we were in sync at a takeover, the
+keys go into a kept copy before they are deleted. A restart before that file is complete skips it.
+
 A restarted primary needs no such rule, because it takes no step before it has saved its handoff.
 """
 
@@ -15,6 +19,7 @@ from shoal.cluster.effects import Level
 from shoal.cluster.slot_owners import handoffs
 from shoal.cluster.slot_owners.context import SlotContext
 from shoal.cluster.state.handoff_state import DELETING, Handoff, format_ranges
+from shoal.cluster.state.node import Node
 from shoal.cluster.state.shards import peer_shard
 
 
@@ -37,6 +42,13 @@ def spare_unconfirmed(context: SlotContext) -> None:
             if node.contact.data_received_ms:
                 confirmed |= node.slot_bits
         _spare(context, handoff, ~confirmed)
+
+
+def doubt_unless_in_sync(context: SlotContext, primary: Node) -> None:
+    """Have the keys of the remaining handoffs saved aside, if we may have missed our primary's last steps."""
+    if primary.has_timed_out or not context.is_in_sync:
+        deleting = (each.name for each in context.view.handoffs.values() if each.stage in DELETING)
+        context.view.doubted_handoffs = frozenset(deleting)
 
 
 def _spare(context: SlotContext, handoff: Handoff, slots: int) -> None:

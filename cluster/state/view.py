@@ -77,6 +77,8 @@ class ClusterView(Variables):
     """The slots whose MIGRATING or IMPORTING state has yet to be sent to our replicas."""
     handoffs: dict[str, Handoff] = field(default_factory=dict)
     """This shard's atomic slot migrations, by name (see handoffs.py)."""
+    doubted_handoffs: frozenset[str] = frozenset()
+    """The names of those that may have been outdated at our takeover (see inherited_handoffs.py)."""
     records: dict[str, ShardRecord] = field(default_factory=dict)
     """The newest record of each shard, by the shard's ID (see health/records.py)."""
     election_epochs: dict[str, int] = field(default_factory=dict)

@@ -2,7 +2,7 @@
 
 A copy is an RDB file of a dataset that is about to be deleted, but may have writes that exist nowhere else.
 Either a full sync will replace it, and `request.relation` says how the primary's data differs. Or that is
-None, and the node's shard was drained while this node was down, or the migration of `request.slots` ended.
+None, and the node's shard was drained while this node was down, or a migration has left `request.slots` here.
 
 A copy gets its name only when it is complete. The node never replaces or deletes one.
 """
@@ -31,7 +31,7 @@ NO_PLACE = (errno.EEXIST, errno.EROFS, errno.EACCES, errno.EPERM)
 """The errors that are no fault of the disk: all names are taken, or the node may not write there."""
 
 DRAINED = "This node's shard was drained in its absence."
-MIGRATED = "A slot migration from this node has ended in its absence."
+MIGRATED = "This node may have missed the end of a slot migration."
 UNTIL_FIXED = "until you make room, remove old copies or set replica-kept-copies to 0."
 
 
@@ -151,8 +151,8 @@ class KeptCopies:
         """Tell the operator where the copy is, and let the full sync or the deletion go ahead."""
         self.find()
         if request.slots is not None:
-            cause = f"{MIGRATED} It still has those {keys} keys"
-            occasion = "it deletes them. Restore them only if their target has lost them"
+            cause = f"{MIGRATED} It has {keys} possibly incomplete or outdated keys of those slots"
+            occasion = "it deletes them. Restore them only if their owner lacks them"
         elif request.relation is None:
             cause = f"{DRAINED} It has {keys} keys"
             occasion = "it deletes them"

@@ -65,7 +65,7 @@ class KeepDataset:
     relation: str | None = "unrelated to"
     """What the primary's data is, compared with ours. None if the cause is not a full sync."""
     slots: int | None = None
-    """The slots to save, if the cause is a handoff receipt. Otherwise all keys are saved."""
+    """The slots to save, if the cause is a slot migration. Otherwise all keys are saved."""
 
 
 @dataclass(frozen=True, slots=True)

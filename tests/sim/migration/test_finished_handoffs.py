@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import errno
+from copy import copy
 
 import pytest
 
 from shoal.cluster.state.handoff_state import Stage
+from tests.sim.failover.restarts import kept_key_counts
 from tests.sim.migration.move import KEY, Move
 from tests.sim.nodes.cluster import tag_of
 from tests.sim.nodes.node import Node
@@ -214,6 +216,73 @@ def test_a_takeover_keeps_the_keys_of_slots_that_were_forced_on_a_third_shard():
     move.run_until(lambda: replica.view.slot_owner[0].id == third.id, "it has heard the third shard")
     move.ask(replica, "CLUSTER", "FAILOVER", "TAKEOVER")
     assert_keeps_key(move, replica)
+
+
+def test_a_takeover_saves_the_keys_of_slots_that_were_forced_back_on_their_empty_source():
+    move = Move((0, 1, 0), appendonly=True)
+    replica = move.shards[1][1]
+    miss_an_import(move, replica, Stage.ARRIVING)
+    replica.kill()
+    move.target.kill()
+    for slot in range(10):
+        move.ask(move.source, "CLUSTER", "SETSLOT", slot, "NODE", move.source.id)
+    move.ask(move.source, "CLUSTER", "BUMPEPOCH")
+    replica.nodes_conf.error = None
+    replica.start()
+    move.run(3000)
+    move.ask(replica, "CLUSTER", "FAILOVER", "TAKEOVER")
+    move.run_until(lambda: not stages(replica), "the handoff ends")
+    assert move.ask(move.source, "GET", KEY) is None
+    assert kept_key_counts(replica) == [1]
+
+
+def lose_both_primaries_behind_a_partition(**directives) -> tuple[Move, Node]:
+    """Cut the target's replica off during an import, which then succeeds. It has the only copy left."""
+    move = Move((0, 1, 0), appendonly=True, **directives)
+    replica = move.shards[1][1]
+    move.hold_in_snapshot()
+    move.run(1500)
+    move.network.cut([replica.host], [node.host for node in move.nodes if node is not replica])
+    let_migration_end(move)
+    assert not len(move.source.server.keyspace)
+    move.source.kill()
+    move.target.kill()
+    return move, replica
+
+
+def test_a_takeover_saves_an_import_whose_end_a_partition_has_hidden():
+    move, replica = lose_both_primaries_behind_a_partition()
+    move.ask(replica, "CLUSTER", "FAILOVER", "TAKEOVER")
+    move.run_until(lambda: not stages(replica), "the handoff ends")
+    assert kept_key_counts(replica) == [1]
+    assert not len(replica.server.keyspace)
+
+
+def test_a_takeover_deletes_such_an_import_only_once_it_can_save_it():
+    move, replica = lose_both_primaries_behind_a_partition(replica_kept_copies=1)
+    files = replica.storage.files
+    files["dump.rdb.kept-1"] = copy(files["nodes.conf"])
+    move.ask(replica, "CLUSTER", "FAILOVER", "TAKEOVER")
+    move.run(5000)
+    assert len(replica.server.keyspace) == 1
+    assert sum("It does not delete them" in line for line in move.log) == 1
+    assert "cannot-keep-copy" in str(run_tool(move, "why cluster", first=replica)[1])
+    del files["dump.rdb.kept-1"]
+    move.run(10_000)
+    assert kept_key_counts(replica) == [1]
+    assert not stages(replica)
+
+
+def test_a_takeover_in_sync_saves_no_copy_of_an_unfinished_import():
+    move = Move((0, 1, 0), appendonly=True)
+    replica = move.shards[1][1]
+    move.hold_in_snapshot()
+    move.run(1500)
+    assert len(replica.server.keyspace) == 1
+    move.ask(replica, "CLUSTER", "FAILOVER", "TAKEOVER")
+    move.run_until(lambda: not stages(replica), "the handoff ends")
+    assert not len(replica.server.keyspace)
+    assert kept_key_counts(replica) == []
 
 
 def test_a_restarted_target_deletes_its_partial_copy_although_the_source_is_down():

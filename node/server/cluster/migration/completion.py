@@ -21,6 +21,7 @@ import hiredis
 from shoal.cluster.effects import Level
 from shoal.cluster.slot_owners.handoffs import awaits_failed_source, has_receipt, hidden_slots
 from shoal.cluster.slot_sets import ranges_to_bits, slots_of
+from shoal.cluster.state.drain_records import receipt_of
 from shoal.cluster.state.handoff_state import Handoff, Stage
 from shoal.cluster.state.shards import peer_shard
 from shoal.node.dataset.database import Database
@@ -39,7 +40,7 @@ from shoal.support.error_codes import ErrorCode
 from shoal.support.error_texts import KnownError
 
 TARGET_CANNOT_SAVE = "Waiting for the target, which cannot save a snapshot"
-CANNOT_KEEP_COPY = "The source cannot save its keys aside. Free disk space, and move its files *.kept-* away"
+CANNOT_KEEP_COPY = "This node cannot save its keys aside. Free disk space, and move its files *.kept-* away"
 _FINAL_STATES = (b"success", b"failed", b"cancelled")
 _match_range = re.compile(rb"(\d{1,5})(?:-(\d{1,5}))?").fullmatch
 ASK_EVERY_MS = 200
@@ -120,6 +121,8 @@ class Completion:
                         ErrorCode.INTERRUPTED,
                     )
                 job.enter(State.CLEANING_UP, now_ms)
+                if handoff.name in self._view.doubted_handoffs:
+                    yield from self._keep_copy(job, handoff)
                 yield from self._delete_copy(job, handoff)
 
     def _claim(self, handoff: Handoff) -> Steps:
@@ -130,6 +133,17 @@ class Completion:
                 self._journal.claim(handoff.slots)
         # The cluster's state machine drops the handoff once both shards have seen the claim.
         yield WAIT if self._journal.handoffs.get(handoff.name) is handoff else AT_ONCE
+
+    def _keep_copy(self, job: Job, handoff: Handoff) -> Steps:
+        """Save the hidden keys aside, if there are any. After a takeover, they may be the last copy."""
+        databases = self._context.keyspace.moving_with(handoff.slots)
+        if not any(any(map(each.count_belonging, slots_of(handoff.slots))) for each in databases):
+            return
+        receipt = receipt_of(handoff)
+        while not self._last_copy.may_discard(receipt):
+            self._last_copy.prepare_discard(receipt, handoff.slots)
+            job.disk_obstacle = CANNOT_KEEP_COPY if self._last_copy.blocks_discard else ""
+            yield WAIT
 
     def _delete_copy(self, job: Job, handoff: Handoff) -> Steps:
         """Delete the hidden keys. The handoff stays until no restart or failover can bring them back."""
