@@ -122,6 +122,8 @@ async def run_fix(
         if warning:
             printer.warning(warning)  # the plan's warnings have been cleared, but this one still applies
         await _report_kept_strays(cluster, left, printer)
+        if any(repair.is_unused for repair in repairs):
+            await lost_nodes.warn_of_kept_copies(cluster, printer)
         _report_left_open(cluster.view, [] if with_unreachable else left, printer)
         outages = await _check_service(cluster, printer, has_acted=True)
         health = check_slots(cluster.view)
@@ -182,6 +184,7 @@ async def _wait_until_stable(cluster: Cluster, printer: Printer, options: Migrat
     if stalled := await wait_for_migrations(cluster, printer, options.timeout_ms / 1000):
         poll = poll_from_view(cluster.view, {}, stalled)
         details = [str(line) for line in briefs.migration_lines(poll, run_rules(poll))]
+        details.append("Run this again when the migrations have ended.")
         raise CliError("slots are being migrated, and only the nodes know which copy counts", details)
     await cluster.wait_for_agreement(_REJOIN_TIMEOUT)
     await lost_nodes.require_down(cluster)

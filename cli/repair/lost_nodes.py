@@ -11,6 +11,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from itertools import chain
 
+from shoal.cli.console.output import Printer
 from shoal.cli.diagnosis.durability import durable_shards
 from shoal.cli.diagnosis.failover import awaited_by_quorums
 from shoal.cli.errors import CliError, ReplyError
@@ -167,6 +168,17 @@ def _is_harmless_refusal(error: ReplyError) -> bool:
     The latter forgets it through gossip. These errors are Redis's, and have no code of their own.
     """
     return KnownError.UNKNOWN_NODE.matches(error) or KnownError.IS_OWN_PRIMARY.matches(error)
+
+
+async def warn_of_kept_copies(cluster: Cluster, printer: Printer) -> None:
+    """Name the nodes with a kept copy, which may have the keys of slots that have started empty."""
+    info = await _read_info(cluster)
+    for node in cluster.view.nodes:
+        if info[node.id].get("rdb_kept_copies", "0") != "0":
+            printer.warning(
+                f"{node.address} has a kept copy, which may have keys of those slots. "
+                f"See shoal why cluster {cluster.seed}"
+            )
 
 
 async def refuse_to_drop_keys(cluster: Cluster, repairs: Sequence[Repair]) -> None:
