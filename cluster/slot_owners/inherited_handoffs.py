@@ -8,7 +8,8 @@ shard of the migration has claimed since our start. The change is saved together
 
 Even that claim may be outdated, or an operator may have forced it. We cannot tell that from an unfinished
 import, whose values may be truncated and must not be served. So unless we were in sync at a takeover, the
-keys go into a kept copy before they are deleted. A restart before that file is complete skips it.
+keys go into a kept copy before they are deleted, and become stray keys if that fails. A crash before the
+file is complete skips it.
 
 A restarted primary needs no such rule, because it takes no step before it has saved its handoff.
 """
@@ -56,9 +57,13 @@ def _spare(context: SlotContext, handoff: Handoff, slots: int) -> None:
     spared = slots & handoff.slots & handoffs.hidden_slots(context.view)
     if handoff.stage not in DELETING or not spared:
         return
-    context.log(
-        Level.WARNING,
-        f"Keeping any keys of the slots {format_ranges(spared)} as stray keys, because their owner may lack"
-        " them. They are from a slot migration, and may be incomplete or outdated.",
-    )
+    context.log(Level.WARNING, strays_warning(spared))
     handoffs.remove_slots(context, handoff, spared)
+
+
+def strays_warning(slots: int) -> str:
+    """Return the log line for slots that leave a handoff with their keys."""
+    return (
+        f"Keeping any keys of the slots {format_ranges(slots)} as stray keys, because their owner may lack"
+        " them. They are from a slot migration, and may be incomplete or outdated."
+    )

@@ -176,7 +176,8 @@ class KeptCopies:
         may_go_on = request.is_optional and error.errno in NO_PLACE
         if request.relation is None:
             cause = f"{DRAINED if request.slots is None else MIGRATED} It"
-            outcome = "It deletes them." if may_go_on else f"It does not delete them {UNTIL_FIXED}"
+            ending = f" {UNTIL_FIXED}" if request.slots is None else "."  # a takeover does not try again
+            outcome = "It deletes them." if may_go_on else f"It does not delete them{ending}"
         else:
             cause = f"The primary's data is {request.relation} this replica's, which"
             outcome = "The full sync deletes them." if may_go_on else f"It does not sync {UNTIL_FIXED}"

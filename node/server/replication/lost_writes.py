@@ -106,7 +106,7 @@ class LostWrites:
 
     def report_receipt(self, slots: int) -> None:
         """Give notice that the keys of these slots go, because their migration has ended without us."""
-        self._notify(f"deletes the keys that a migration of {slots.bit_count()} slots has left there")
+        self._notify(f"deletes its keys of {slots.bit_count()} slots, which a migration has left behind")
 
     def report_abandoned_copy(self, *, was_primary: bool) -> None:
         """Say how many keys this replica has as it leaves a shard that may lack some of its writes."""

@@ -11,7 +11,7 @@ from shoal.cluster.state.handoff_state import Stage
 from tests.sim.failover.restarts import kept_key_counts
 from tests.sim.migration.move import KEY, Move
 from tests.sim.nodes.cluster import tag_of
-from tests.sim.nodes.node import Node
+from tests.sim.nodes.node import PORT, Node
 from tests.sim.nodes.tool import run_tool
 from tests.unit.server.client import fields
 
@@ -258,19 +258,32 @@ def test_a_takeover_saves_an_import_whose_end_a_partition_has_hidden():
     assert not len(replica.server.keyspace)
 
 
-def test_a_takeover_deletes_such_an_import_only_once_it_can_save_it():
+def test_a_takeover_leaves_such_an_import_as_stray_keys_if_it_cannot_save_it():
     move, replica = lose_both_primaries_behind_a_partition(replica_kept_copies=1)
     files = replica.storage.files
     files["dump.rdb.kept-1"] = copy(files["nodes.conf"])
     move.ask(replica, "CLUSTER", "FAILOVER", "TAKEOVER")
-    move.run(5000)
-    assert len(replica.server.keyspace) == 1
-    assert sum("It does not delete them" in line for line in move.log) == 1
-    assert "cannot-keep-copy" in str(run_tool(move, "why cluster", first=replica)[1])
-    del files["dump.rdb.kept-1"]
-    move.run(10_000)
-    assert kept_key_counts(replica) == [1]
-    assert not stages(replica)
+    assert_keeps_key(move, replica)
+    assert sum("as stray keys" in line for line in move.log) == 1
+    move.run(1500)
+    assert not replica.server.replication.last_copy.blocks_discard
+    move.crash_and_restart(replica)
+    move.run(3000)
+    assert_keeps_key(move, replica)
+
+
+def test_a_takeover_saves_no_copy_of_an_import_that_it_owns():
+    move = Move((0, 1, 0), appendonly=True)
+    replica = move.shards[1][1]
+    miss_an_import(move, replica, Stage.ARRIVING)
+    move.network.cut([replica.host], [move.target.host], port=PORT)
+    move.crash_and_restart(replica)
+    move.run_until(lambda: replica.view.slot_owner[0].id == move.target.id, "it has heard the claim")
+    move.target.kill()
+    assert stages(replica) == [Stage.ARRIVING]
+    move.ask(replica, "CLUSTER", "FAILOVER", "TAKEOVER")
+    assert_keeps_key(move, replica)
+    assert kept_key_counts(replica) == []
 
 
 def test_a_takeover_in_sync_saves_no_copy_of_an_unfinished_import():
@@ -304,7 +317,9 @@ def test_a_forced_repair_serves_no_partial_copy_of_a_replica_that_has_seen_the_s
     move.run(6000)
     replica = move.shards[1][1]
     assert len(replica.server.keyspace) == 1
-    assert run_tool(move, "fix", "--fix-with-unreachable-primaries", "--yes", first=replica)[0] == 0
+    status, document = run_tool(move, "fix", "--fix-with-unreachable-primaries", "--yes", first=replica)
+    assert status == 0
+    assert "has a kept copy" in str(document)
     assert move.ask(move.owner_of(0), "GET", KEY) is None
 
 

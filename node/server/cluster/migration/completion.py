@@ -20,6 +20,7 @@ import hiredis
 
 from shoal.cluster.effects import Level
 from shoal.cluster.slot_owners.handoffs import awaits_failed_source, has_receipt, hidden_slots
+from shoal.cluster.slot_owners.inherited_handoffs import strays_warning
 from shoal.cluster.slot_sets import ranges_to_bits, slots_of
 from shoal.cluster.state.drain_records import receipt_of
 from shoal.cluster.state.handoff_state import Handoff, Stage
@@ -40,7 +41,8 @@ from shoal.support.error_codes import ErrorCode
 from shoal.support.error_texts import KnownError
 
 TARGET_CANNOT_SAVE = "Waiting for the target, which cannot save a snapshot"
-CANNOT_KEEP_COPY = "This node cannot save its keys aside. Free disk space, and move its files *.kept-* away"
+CANNOT_KEEP_COPY = "The source cannot save its keys aside. Free disk space, and move its files *.kept-* away"
+KEEPING_COPY = "Writing a kept copy of its keys before it deletes them"
 _FINAL_STATES = (b"success", b"failed", b"cancelled")
 _match_range = re.compile(rb"(\d{1,5})(?:-(\d{1,5}))?").fullmatch
 ASK_EVERY_MS = 200
@@ -121,9 +123,11 @@ class Completion:
                         ErrorCode.INTERRUPTED,
                     )
                 job.enter(State.CLEANING_UP, now_ms)
-                if handoff.name in self._view.doubted_handoffs:
-                    yield from self._keep_copy(job, handoff)
-                yield from self._delete_copy(job, handoff)
+                is_doubted = handoff.name in self._view.doubted_handoffs
+                if not is_doubted or (yield from self._keep_copy(job, handoff)):
+                    yield from self._delete_copy(job, handoff)
+                else:
+                    self._leave_strays(handoff)
 
     def _claim(self, handoff: Handoff) -> Steps:
         """On the target, take ownership of the slots once the handoff is saved and replicated."""
@@ -134,16 +138,24 @@ class Completion:
         # The cluster's state machine drops the handoff once both shards have seen the claim.
         yield WAIT if self._journal.handoffs.get(handoff.name) is handoff else AT_ONCE
 
-    def _keep_copy(self, job: Job, handoff: Handoff) -> Steps:
-        """Save the hidden keys aside, if there are any. After a takeover, they may be the last copy."""
-        databases = self._context.keyspace.moving_with(handoff.slots)
-        if not any(any(map(each.count_belonging, slots_of(handoff.slots))) for each in databases):
-            return
+    def _keep_copy(self, job: Job, handoff: Handoff) -> Generator[int, None, bool]:
+        """Save the hidden keys aside, if there are any. Returns whether they may be deleted now."""
+        slots = handoff.slots & hidden_slots(self._view)
+        databases = self._context.keyspace.moving_with(slots)
+        if not any(any(map(each.count_belonging, slots_of(slots))) for each in databases):
+            return True
         receipt = receipt_of(handoff)
-        while not self._last_copy.may_discard(receipt):
-            self._last_copy.prepare_discard(receipt, handoff.slots)
-            job.disk_obstacle = CANNOT_KEEP_COPY if self._last_copy.blocks_discard else ""
+        job.disk_obstacle = KEEPING_COPY
+        while not (self._last_copy.may_discard(receipt) or self._last_copy.blocks_discard):
+            self._last_copy.prepare_discard(receipt, slots)
             yield WAIT
+        job.disk_obstacle = ""
+        return self._last_copy.may_discard(receipt)
+
+    def _leave_strays(self, handoff: Handoff) -> None:
+        """End a handoff without deleting its keys. If it waited for room, a successor could delete them."""
+        self._context.log(Level.WARNING, strays_warning(handoff.slots))
+        self._journal.drop(handoff.name)
 
     def _delete_copy(self, job: Job, handoff: Handoff) -> Steps:
         """Delete the hidden keys. The handoff stays until no restart or failover can bring them back."""

@@ -64,7 +64,7 @@ class Job:
     obstacle: str = ""
     """What keeps the job from ending, if that needs an operator's attention."""
     disk_obstacle: str = ""
-    """Set while the job waits for a snapshot that this node or the target has failed to save."""
+    """Set while the job waits for a kept copy, or for a snapshot that either side has failed to save."""
     is_grant_unanswered: bool = False
     """Whether this process has let the target claim the slots, and it has not replied to OUTCOME since."""
     started_ms: int = -1
