@@ -8,8 +8,8 @@ shard of the migration has claimed since our start. The change is saved together
 
 Even that claim may be outdated, or an operator may have forced it. We cannot tell that from an unfinished
 import, whose values may be truncated and must not be served. So unless we were in sync at a takeover, the
-keys go into a kept copy before they are deleted, and become stray keys if that fails. A crash before the
-file is complete skips it.
+keys go into a kept copy before they are deleted, and become stray keys if that fails. The doubt is not saved,
+so a restart deletes the keys if neither that file nor the change to nodes.conf has reached the disk.
 
 A restarted primary needs no such rule, because it takes no step before it has saved its handoff.
 """
@@ -47,7 +47,9 @@ def spare_unconfirmed(context: SlotContext) -> None:
 
 def doubt_unless_in_sync(context: SlotContext, primary: Node) -> None:
     """Have the keys of the remaining handoffs saved aside, if we may have missed our primary's last steps."""
-    if primary.has_timed_out or not context.is_in_sync:
+    # After this long, the others may have marked us FAIL and gone on, even if no ping of ours has timed out.
+    is_silent = context.now_ms - primary.contact.data_received_ms > context.settings.node_timeout_ms
+    if is_silent or not context.is_in_sync:
         deleting = (each.name for each in context.view.handoffs.values() if each.stage in DELETING)
         context.view.doubted_handoffs = frozenset(deleting)
 

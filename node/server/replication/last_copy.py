@@ -176,10 +176,11 @@ class LastCopy:
         drained = Snapshot(segments[-1].replid, segments[-1].end, {ANCESTRY: ancestry})
         return self._lost_writes.has_all_writes(drained)
 
-    def prepare_discard(self, drain: Drain, slots: int | None) -> None:
+    def prepare_discard(self, drain: Drain, slots: int | None, *, is_required: bool = False) -> None:
         """Take the next step before outdated keys go: save them, or then report them.
 
-        With `slots`, the record is a handoff receipt, and concerns only the keys of those slots.
+        With `slots`, the record is a handoff receipt, and concerns only the keys of those slots. With
+        `is_required`, even a cache keeps its keys if there is no place for the file.
         """
         context = self._context
         if self.is_saving or drain in self._prepared:
@@ -195,9 +196,12 @@ class LastCopy:
             self._prepared.add(drain)
             self.end_discard()
         elif self._discard_retry_ms is None or now_ms >= self._discard_retry_ms:
+            if self._discard_retry_ms is None:
+                self.failures = 0  # those of an earlier full sync
             self._discard_retry_ms = now_ms + DISCARD_RETRY_MS
             self._saving = cause
-            context.effects.append(KeepDataset(self._is_cache, relation=None, slots=slots))
+            is_optional = self._is_cache and not is_required
+            context.effects.append(KeepDataset(is_optional, relation=None, slots=slots))
 
     def _release_dataset(self, *, is_saved: bool) -> None:
         """Report that all keys of a drained shard go."""

@@ -236,12 +236,12 @@ def test_a_takeover_saves_the_keys_of_slots_that_were_forced_back_on_their_empty
     assert kept_key_counts(replica) == [1]
 
 
-def lose_both_primaries_behind_a_partition(**directives) -> tuple[Move, Node]:
+def lose_both_primaries_behind_a_partition(delay_ms=1500, **directives) -> tuple[Move, Node]:
     """Cut the target's replica off during an import, which then succeeds. It has the only copy left."""
-    move = Move((0, 1, 0), appendonly=True, **directives)
+    move = Move((0, 1, 0), **{"appendonly": True, **directives})
     replica = move.shards[1][1]
     move.hold_in_snapshot()
-    move.run(1500)
+    move.run(delay_ms)
     move.network.cut([replica.host], [node.host for node in move.nodes if node is not replica])
     let_migration_end(move)
     assert not len(move.source.server.keyspace)
@@ -250,8 +250,10 @@ def lose_both_primaries_behind_a_partition(**directives) -> tuple[Move, Node]:
     return move, replica
 
 
-def test_a_takeover_saves_an_import_whose_end_a_partition_has_hidden():
-    move, replica = lose_both_primaries_behind_a_partition()
+@pytest.mark.parametrize("delay_ms", range(1100, 2100, 200))
+def test_a_takeover_saves_an_import_whose_end_a_partition_has_hidden(delay_ms):
+    """The delay shifts the partition against the pings."""
+    move, replica = lose_both_primaries_behind_a_partition(delay_ms)
     move.ask(replica, "CLUSTER", "FAILOVER", "TAKEOVER")
     move.run_until(lambda: not stages(replica), "the handoff ends")
     assert kept_key_counts(replica) == [1]
@@ -269,6 +271,14 @@ def test_a_takeover_leaves_such_an_import_as_stray_keys_if_it_cannot_save_it():
     assert not replica.server.replication.last_copy.blocks_discard
     move.crash_and_restart(replica)
     move.run(3000)
+    assert_keeps_key(move, replica)
+
+
+def test_a_cache_leaves_stray_keys_too_if_it_has_no_place_for_a_copy():
+    move, replica = lose_both_primaries_behind_a_partition(replica_kept_copies=1, appendonly=False, save=())
+    files = replica.storage.files
+    files["dump.rdb.kept-1"] = copy(files["nodes.conf"])
+    move.ask(replica, "CLUSTER", "FAILOVER", "TAKEOVER")
     assert_keeps_key(move, replica)
 
 

@@ -147,7 +147,7 @@ class Completion:
         receipt = receipt_of(handoff)
         job.disk_obstacle = KEEPING_COPY
         while not (self._last_copy.may_discard(receipt) or self._last_copy.blocks_discard):
-            self._last_copy.prepare_discard(receipt, slots)
+            self._last_copy.prepare_discard(receipt, slots, is_required=True)
             yield WAIT
         job.disk_obstacle = ""
         return self._last_copy.may_discard(receipt)
