@@ -122,8 +122,7 @@ async def run_fix(
         if warning:
             printer.warning(warning)  # the plan's warnings have been cleared, but this one still applies
         await _report_kept_strays(cluster, left, printer)
-        if any(repair.is_unused for repair in repairs):
-            await lost_nodes.warn_of_kept_copies(cluster, printer)
+        await lost_nodes.warn_of_kept_copies(cluster, repairs, printer)
         _report_left_open(cluster.view, [] if with_unreachable else left, printer)
         outages = await _check_service(cluster, printer, has_acted=True)
         health = check_slots(cluster.view)

@@ -170,8 +170,10 @@ def _is_harmless_refusal(error: ReplyError) -> bool:
     return KnownError.UNKNOWN_NODE.matches(error) or KnownError.IS_OWN_PRIMARY.matches(error)
 
 
-async def warn_of_kept_copies(cluster: Cluster, printer: Printer) -> None:
-    """Name the nodes with a kept copy, which may have the keys of slots that have started empty."""
+async def warn_of_kept_copies(cluster: Cluster, repairs: Sequence[Repair], printer: Printer) -> None:
+    """If the repairs have started slots empty, name the nodes with a kept copy, which may have their keys."""
+    if not any(repair.is_unused for repair in repairs):
+        return
     info = await _read_info(cluster)
     for node in cluster.view.nodes:
         if info[node.id].get("rdb_kept_copies", "0") != "0":
