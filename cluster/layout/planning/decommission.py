@@ -8,6 +8,7 @@ The rule:
 - A primary without slots is forgotten only while every slot has an owner that answers, and no migration runs.
   If it is lost, we may never have heard which shard it was in. So all shards must have their replicas.
   While the cluster shrinks, only a shard that lists it must: the drain may wait for the lost node's handoff.
+  But no shard lists its former primary. So if we have never met the node, each shard needs one replica.
 - In durable mode, a primary may need the lost node for its write quorum. That node could then take over
   alone. So it stays until the fencing table has fenced it. A cluster with nodes of Shoal 0.3 has no fencing
   table. There, the node's volume must seem gone instead: a new node has its hostname or its address.
@@ -59,7 +60,8 @@ def _why_data_needs(inventory: Inventory, group: Group, node: Member, draining: 
     if node is primary and node.is_lost:  # it may have belonged to any shard
         for shard in inventory.shards:
             lacks_replicas = len(shard.in_sync) < inventory.layout.replicas
-            may_need_it = not draining or node.id in shard.primary.status.attached_replicas
+            may_have_led_it = not (group.shard_id or shard.in_sync)
+            may_need_it = not draining or node.id in shard.primary.status.attached_replicas or may_have_led_it
             if (lacks_replicas and may_need_it) or shard.relies_on(node):
                 return f"{node.id} stays until the shard of {shard.primary.id} is complete"
     if group.slots and primary.status.awaits_replica:  # this node may have the last copy
