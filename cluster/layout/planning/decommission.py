@@ -8,7 +8,8 @@ The rule:
 - A primary without slots is forgotten only while every slot has an owner that answers, and no migration runs.
   If it is lost, we may never have heard which shard it was in. So all shards must have their replicas.
   While the cluster shrinks, only a shard that lists it must: the drain may wait for the lost node's handoff.
-  But no shard lists its former primary. So if we have never met the node, each shard needs one replica.
+  But a shard may not list its former primary. So if we have never met the node, each shard needs one of its
+  replicas in sync. That misses a node that we have last seen in another shard.
 - In durable mode, a primary may need the lost node for its write quorum. That node could then take over
   alone. So it stays until the fencing table has fenced it. A cluster with nodes of Shoal 0.3 has no fencing
   table. There, the node's volume must seem gone instead: a new node has its hostname or its address.
