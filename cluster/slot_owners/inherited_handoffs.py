@@ -49,7 +49,7 @@ def doubt_unless_in_sync(context: SlotContext, primary: Node) -> None:
     """Have the keys of the remaining handoffs saved aside, if we may have missed our primary's last steps."""
     # After this long, the others may have marked us FAIL and gone on, even if no ping of ours has timed out.
     is_silent = context.now_ms - primary.contact.data_received_ms > context.settings.node_timeout_ms
-    if is_silent or not context.is_in_sync:
+    if is_silent or primary.has_timed_out or not context.is_in_sync:
         deleting = (each.name for each in context.view.handoffs.values() if each.stage in DELETING)
         context.view.doubted_handoffs = frozenset(deleting)
 

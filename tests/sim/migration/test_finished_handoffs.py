@@ -260,6 +260,16 @@ def test_a_takeover_saves_an_import_whose_end_a_partition_has_hidden(delay_ms):
     assert not len(replica.server.keyspace)
 
 
+def test_a_takeover_saves_that_import_although_a_late_packet_of_its_primary_has_arrived():
+    move, replica = lose_both_primaries_behind_a_partition()
+    primary = replica.view.myself.primary
+    move.run_until(lambda: primary.has_timed_out, "the primary has timed out")
+    primary.contact.data_received_ms = replica.server.keyspace.steady_ms
+    move.ask(replica, "CLUSTER", "FAILOVER", "TAKEOVER")
+    move.run_until(lambda: not stages(replica), "the handoff ends")
+    assert kept_key_counts(replica) == [1]
+
+
 def test_a_takeover_leaves_such_an_import_as_stray_keys_if_it_cannot_save_it():
     move, replica = lose_both_primaries_behind_a_partition(replica_kept_copies=1)
     files = replica.storage.files
