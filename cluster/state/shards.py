@@ -80,4 +80,17 @@ def own_shard(view: ClusterView) -> Shard:
 
 def peer_shard(view: ClusterView, handoff: Handoff) -> Shard:
     """Return the shard at the other end of an atomic slot migration."""
-    return Shard(view, handoff.peer, handoff.peer_shard)
+    node_id = "" if _has_target_left(view, handoff) else handoff.peer
+    return Shard(view, node_id, handoff.peer_shard)
+
+
+def _has_target_left(view: ClusterView, handoff: Handoff) -> bool:
+    """Whether the target of an export has moved to another shard, and a successor has the slots.
+
+    Another shard ID alone does not show that, because the one in the handoff may have been outdated.
+    """
+    target = view.nodes.get(handoff.peer)
+    if not handoff.is_export or target is None or handoff.peer_shard in ("", target.shard_id):
+        return False
+    owners = (node for node in view.nodes.values() if node.slot_bits & handoff.slots)
+    return any(node.shard_id == handoff.peer_shard and not node.is_myself for node in owners)

@@ -267,3 +267,24 @@ def test_a_move_that_has_to_wait_for_the_source_names_it():
     move_on(cluster, target, third)
     cluster.run_until(lambda: cluster.status(target)["state"] == "failed", "it gives up", patience_ms=90_000)
     assert f"its source {source.id}" in cluster.status(target)["message"]
+
+
+@pytest.mark.parametrize("leads_other_shard", [False, True])
+def test_a_returning_source_finishes_although_the_target_has_moved_to_another_shard(leads_other_shard):
+    move = Move((0, 1, 0, 0, 0), appendonly=True, cluster_require_full_coverage=False)
+    source, (target, successor), (other,) = move.source, *move.shards[1:3]
+    lose_source_after_grant(move, source, target)
+    move.ask(successor, "CLUSTER", "FAILOVER")
+    move.run_until(lambda: target.view.myself.is_replica, "the successor leads")
+    move.ask(target, "CLUSTER", "REPLICATE", other.id)
+    move.run(8000)
+    if leads_other_shard:
+        move.ask(target, "CLUSTER", "FAILOVER")
+        move.run_until(lambda: target.view.myself.is_primary, "the target leads the other shard")
+    move.network.cut([source.host], [successor.host])
+    source.start()
+    move.run_until(lambda: source.view.nodes[target.id].shard_id == other.view.myself.shard_id, "it knows")
+    move.network.heal()
+    move.run_until(lambda: not any(node.view.handoffs for node in move.nodes), "the migration ends")
+    assert move.ask(successor, "GET", KEY) == "value"
+    assert not len(source.server.keyspace)
