@@ -13,6 +13,7 @@ from shoal.cluster.events import (
     DropHandoff,
     Event,
     ExportEnded,
+    HandoffKeysKept,
     HandoffsCopied,
     HealthChanged,
     HostnameResolved,
@@ -114,7 +115,7 @@ def dispatch(context: MachineContext, event: Event) -> AnswerAdmin | None:
             manual_failover.on_writes_paused(context)
         case OpenSlotsCopied():
             open_slots.receive_full_sync(context, event)
-        case SaveHandoff() | DropHandoff() | HandoffsCopied() | ClaimSlots():
+        case SaveHandoff() | DropHandoff() | HandoffKeysKept() | HandoffsCopied() | ClaimSlots():
             handoffs.handle(context, event)
         case PublishToCluster():
             publishing.forward(context, event)

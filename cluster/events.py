@@ -358,6 +358,13 @@ class DropHandoff:
 
 
 @dataclass(frozen=True, slots=True)
+class HandoffKeysKept:
+    """The keys of a doubted handoff are in a kept copy, so they may be deleted."""
+
+    name: str
+
+
+@dataclass(frozen=True, slots=True)
 class HandoffsCopied:
     """On a replica: these are all handoffs of its primary."""
 
@@ -371,7 +378,7 @@ class ClaimSlots:
     slots: int
 
 
-HandoffEvent = SaveHandoff | DropHandoff | HandoffsCopied | ClaimSlots
+HandoffEvent = SaveHandoff | DropHandoff | HandoffKeysKept | HandoffsCopied | ClaimSlots
 
 
 @dataclass(frozen=True, slots=True)

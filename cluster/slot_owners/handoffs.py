@@ -20,7 +20,14 @@ from dataclasses import replace
 
 from shoal.cluster.bus.messages import Header
 from shoal.cluster.effects import PersistConfig, PrepareDiscard
-from shoal.cluster.events import ClaimSlots, DropHandoff, HandoffEvent, HandoffsCopied, SaveHandoff
+from shoal.cluster.events import (
+    ClaimSlots,
+    DropHandoff,
+    HandoffEvent,
+    HandoffKeysKept,
+    HandoffsCopied,
+    SaveHandoff,
+)
 from shoal.cluster.health import cluster_state
 from shoal.cluster.membership import pings
 from shoal.cluster.slot_owners import drain_gossip, epochs, open_slots, outdated_handoffs
@@ -88,6 +95,10 @@ def handle(context: SlotContext, event: HandoffEvent) -> None:
             _save(context, handoff)
         case DropHandoff(name):
             _drop(context, name)
+        case HandoffKeysKept(name):
+            context.view.doubted_handoffs -= {name}
+            context.changed()
+            _persist(context)
         case HandoffsCopied(handoffs):
             drop_all(context)
             for handoff in handoffs:
@@ -105,6 +116,9 @@ def _save(context: SlotContext, handoff: Handoff) -> None:
     target = context.view.nodes.get(handoff.peer)
     if handoff.stage is Stage.LEAVING and context.myself.is_primary and target is not None:
         absent_owners.send_before_slots(context, target)
+    previous = context.view.handoffs.get(handoff.name)
+    if previous is not None and previous.stage is Stage.ACCEPTED:
+        context.view.doubt([handoff])  # our shard may have used the grant without our knowledge
     context.view.handoffs[handoff.name] = handoff
     epochs.observe(context, handoff.epoch)
     context.changed()

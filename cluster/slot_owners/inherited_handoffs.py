@@ -7,11 +7,16 @@ keys. In an election, the voters would tell us of a missed import. Without one, 
 shard of the migration has claimed since our start. The change is saved together with the promotion.
 
 Even that claim may be outdated, or an operator may have forced it. We cannot tell that from an unfinished
-import, whose values may be truncated and must not be served. So unless we were in sync at a takeover, the
-keys go into a kept copy before they are deleted, and become stray keys if that fails. The doubt is not saved,
-so a restart deletes the keys if neither that file nor the change to nodes.conf has reached the disk.
+import, whose values may be truncated and must not be served. So a handoff that may be outdated is *doubted*:
+- A replica doubts its handoffs after a restart or a change of its primary, until that sends them again. It
+  also does if it takes over without a vote while it is out of sync.
+- A primary doubts an import that it discards after the grant, because its predecessor may have finished it.
+- A primary writes the keys of a doubted handoff into a kept copy before it deletes them. Until then, it
+  leaves the handoff out of its files and its replication stream. So they become stray keys if the copy fails,
+  or if a restart or a failover interrupts it.
 
-A restarted primary needs no such rule, because it takes no step before it has saved its handoff.
+A restarted primary trusts its other handoffs, because it takes no step before it has saved them. It doubts
+those of Redis and Valkey, which its data files can bring back.
 """
 
 from __future__ import annotations
@@ -50,8 +55,7 @@ def doubt_unless_in_sync(context: SlotContext, primary: Node) -> None:
     # After this long, the others may have marked us FAIL and gone on, even if no ping of ours has timed out.
     is_silent = context.now_ms - primary.contact.data_received_ms > context.settings.node_timeout_ms
     if is_silent or primary.has_timed_out or not context.is_in_sync:
-        deleting = (each.name for each in context.view.handoffs.values() if each.stage in DELETING)
-        context.view.doubted_handoffs = frozenset(deleting)
+        context.view.doubt(context.view.handoffs.values())
 
 
 def _spare(context: SlotContext, handoff: Handoff, slots: int) -> None:

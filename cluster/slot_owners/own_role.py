@@ -48,6 +48,7 @@ def become_replica(context: SlotContext, primary: Node) -> None:
         context.has_shard_data = False  # we restarted empty
         view.awaits_copy = True
     view.make_replica(me, primary)
+    view.doubt(view.handoffs.values())  # the new primary may have ended them
     feigning.stop(context)
     context.election = Election()
     context.tenure = Tenure()

@@ -16,6 +16,8 @@ from shoal.support.lazy_dataclasses import dataclass
 
 HANDOFFS_FIELD = b"shoal-handoffs"
 """The auxiliary field of a snapshot that holds the handoffs."""
+FOREIGN_PEER = "0" * 40
+"""The peer of a handoff that comes from Redis or Valkey. No node has this ID, so none is asked about it."""
 
 _match_handoff = re.compile(
     r"([0-9a-z]{40}):([a-z]+):([0-9a-z]{40}):([0-9a-z]{40}|):([0-9]{1,19})((?::[0-9]{1,5}-[0-9]{1,5})+)"

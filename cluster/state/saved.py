@@ -12,7 +12,7 @@ from shoal.cluster.state.client_addresses import (
 )
 from shoal.cluster.state.former_addresses import FormerAddress, format_addresses, parse_addresses
 from shoal.cluster.state.former_variables import FormerVariables, translate
-from shoal.cluster.state.handoff_state import Handoff, format_ranges, parse_ranges
+from shoal.cluster.state.handoff_state import FOREIGN_PEER, Handoff, format_ranges, parse_ranges
 from shoal.cluster.state.node import Node
 from shoal.cluster.state.peer_state import Claims, Connection, Contact, DataAge
 from shoal.cluster.state.shard_records import ElectionEpochs, Records, format_records, parse_records
@@ -97,7 +97,7 @@ def saved_config(view: ClusterView) -> SavedConfig:
         last_vote_epoch=view.last_vote_epoch,
         migrating=tuple((slot, node.id) for slot, node in sorted(view.migrating.items())),
         importing=tuple((slot, node.id) for slot, node in sorted(view.importing.items())),
-        handoffs=tuple(view.handoffs.values()),
+        handoffs=view.durable_handoffs,
         former_addresses=tuple(
             sorted((n.id, n.connection.former_address) for n in nodes if n.connection.former_address)
         ),
@@ -171,6 +171,7 @@ def restore_view(saved: SavedConfig, now_ms: int) -> ClusterView:
             mark(slot, loaded[node_id])
     view.changed_marks.clear()
     view.handoffs = {handoff.name: handoff for handoff in saved.handoffs}
+    view.doubt(each for each in saved.handoffs if view.myself.is_replica or each.peer == FOREIGN_PEER)
     # In a file written by hand or by an old server, the current epoch may be below a config epoch.
     view.current_epoch = max(saved.current_epoch, *(node.config_epoch for node in loaded.values()))
     translate(saved, view)

@@ -8,7 +8,7 @@ are integers (see slot_sets.py).
 from __future__ import annotations
 
 from collections import Counter, deque
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Iterable
 from dataclasses import field
 from hashlib import sha256
 from typing import Final, NamedTuple
@@ -17,7 +17,7 @@ from shoal.cluster.bus.messages import MessageType
 from shoal.cluster.quorum import is_joint_majority, majority
 from shoal.cluster.slot_sets import FEW_SLOTS, bits_to_bitmap, ranges_of, slots_of, without
 from shoal.cluster.slots import SLOT_COUNT
-from shoal.cluster.state.handoff_state import Handoff
+from shoal.cluster.state.handoff_state import DELETING, Handoff
 from shoal.cluster.state.node import Link, Node
 from shoal.cluster.state.shard_records import ShardRecord
 from shoal.cluster.state.variables import Variables
@@ -78,7 +78,7 @@ class ClusterView(Variables):
     handoffs: dict[str, Handoff] = field(default_factory=dict)
     """This shard's atomic slot migrations, by name (see handoffs.py)."""
     doubted_handoffs: frozenset[str] = frozenset()
-    """The names of those that may have been outdated at our takeover (see inherited_handoffs.py)."""
+    """The names of those that would delete keys, but may be outdated (see inherited_handoffs.py)."""
     records: dict[str, ShardRecord] = field(default_factory=dict)
     """The newest record of each shard, by the shard's ID (see health/records.py)."""
     election_epochs: dict[str, int] = field(default_factory=dict)
@@ -129,6 +129,18 @@ class ClusterView(Variables):
     def may_manage_cluster(self) -> bool:
         """Whether the cluster is self-managing, and this node can exchange the messages to take part."""
         return self.is_self_managing and not self.feigns_failure
+
+    # Handoffs
+
+    def doubt(self, handoffs: Iterable[Handoff]) -> None:
+        """Have the keys of these handoffs saved aside, if their present stage leads us to delete them."""
+        self.doubted_handoffs |= {handoff.name for handoff in handoffs if handoff.stage in DELETING}
+
+    @property
+    def durable_handoffs(self) -> tuple[Handoff, ...]:
+        """The handoffs for the disk and the replicas. A primary's doubted ones stay in its memory."""
+        withheld = self.doubted_handoffs if self.myself.is_primary else ()
+        return tuple(handoff for handoff in self.handoffs.values() if handoff.name not in withheld)
 
     # Voters
 

@@ -11,13 +11,11 @@ from __future__ import annotations
 
 import re
 
-from shoal.cluster.state.handoff_state import Handoff, Stage, parse_ranges
+from shoal.cluster.state.handoff_state import FOREIGN_PEER, Handoff, Stage, parse_ranges
 from shoal.node.persistence.rdb_source import RdbSource
 
 REDIS_TASK_FIELD = b"cluster-asm-task"
 """The auxiliary field with the migration that Redis is running."""
-FOREIGN_PEER = "0" * 40
-"""The peer of another server's handoff. No node has this ID, so none is asked about the outcome."""
 
 _match_name = re.compile(rb"[0-9a-z]{40}").fullmatch
 

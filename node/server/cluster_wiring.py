@@ -13,9 +13,8 @@ from shoal.cluster.machine import ClusterMachine
 from shoal.cluster.reports import LinkBuffer
 from shoal.cluster.settings import ClusterSettings
 from shoal.cluster.slot_owners.handoffs import slots_in_stages
-from shoal.cluster.state.handoff_state import Handoff, Stage
+from shoal.cluster.state.handoff_state import FOREIGN_PEER, Handoff, Stage
 from shoal.cluster.state.saved import SavedConfig, restore_view
-from shoal.node.persistence.migration_records import FOREIGN_PEER
 from shoal.node.server.cluster.cluster_mode import ClusterMode
 from shoal.node.server.cluster.layout_steps import LayoutSteps
 from shoal.node.server.cluster.loading_replicas import LoadingReplicas

@@ -7,9 +7,8 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from shoal.cluster.state.handoff_state import HANDOFFS_FIELD, Handoff, Stage, parse_handoffs
+from shoal.cluster.state.handoff_state import FOREIGN_PEER, HANDOFFS_FIELD, Handoff, Stage, parse_handoffs
 from shoal.node.dataset.keyspace import Keyspace
-from shoal.node.persistence.migration_records import FOREIGN_PEER
 from shoal.node.replication.history import REPLID_SIZE, ResumePoint
 from shoal.node.server.config.versions import REDIS_VERSION
 from shoal.node.server.replication import open_slot_encoding

@@ -21,8 +21,8 @@ The rule:
 - A node whose shard was drained in its absence also saves its keys before it deletes them, unless the
   drained primary had all its writes (see `shoal.cluster.slot_owners.drained_shards`).
 - So does the source of a migration that has ended without it, for the keys of those slots. Its record is a
-  handoff receipt (see `shoal.cluster.slot_owners.handoffs`). A replica that takes over without a vote may
-  do the same (see `shoal.cluster.slot_owners.inherited_handoffs`).
+  handoff receipt (see `shoal.cluster.slot_owners.handoffs`). A node whose handoff may be outdated
+  does the same (see `shoal.cluster.slot_owners.inherited_handoffs`).
 Why it ends: an operator makes room, or sets `replica-kept-copies` to 0.
 
 A shard is *drained* once its primary has given away all its slots and keys. A `Drain` is the cluster's record

@@ -17,8 +17,7 @@ from typing import TYPE_CHECKING
 
 from shoal.cluster.effects import Level
 from shoal.cluster.events import ReplicationProgress
-from shoal.cluster.state.handoff_state import HANDOFFS_FIELD, Handoff
-from shoal.node.persistence.migration_records import FOREIGN_PEER
+from shoal.cluster.state.handoff_state import FOREIGN_PEER, HANDOFFS_FIELD, Handoff
 from shoal.node.replication.timeline import Timeline
 from shoal.node.resp.replies import CommandError
 from shoal.node.server.clients import blocked_on_replicas

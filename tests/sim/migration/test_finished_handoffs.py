@@ -236,13 +236,14 @@ def test_a_takeover_saves_the_keys_of_slots_that_were_forced_back_on_their_empty
     assert kept_key_counts(replica) == [1]
 
 
-def lose_both_primaries_behind_a_partition(delay_ms=1500, **directives) -> tuple[Move, Node]:
-    """Cut the target's replica off during an import, which then succeeds. It has the only copy left."""
-    move = Move((0, 1, 0), **{"appendonly": True, **directives})
+def lose_both_primaries_behind_a_partition(delay_ms=1500, replicas=1, **directives) -> tuple[Move, Node]:
+    """Cut the target's replicas off during an import, which then succeeds. They have the only copies left."""
+    move = Move((0, replicas, 0), **{"appendonly": True, **directives})
     replica = move.shards[1][1]
     move.hold_in_snapshot()
     move.run(delay_ms)
-    move.network.cut([replica.host], [node.host for node in move.nodes if node is not replica])
+    cut_off = [node.host for node in move.shards[1][1:]]
+    move.network.cut(cut_off, [node.host for node in move.nodes if node.host not in cut_off])
     let_migration_end(move)
     assert not len(move.source.server.keyspace)
     move.source.kill()

@@ -123,11 +123,12 @@ class Completion:
                         ErrorCode.INTERRUPTED,
                     )
                 job.enter(State.CLEANING_UP, now_ms)
-                is_doubted = handoff.name in self._view.doubted_handoffs
-                if not is_doubted or (yield from self._keep_copy(job, handoff)):
-                    yield from self._delete_copy(job, handoff)
-                else:
-                    self._leave_strays(handoff)
+                if handoff.name in self._view.doubted_handoffs:
+                    if not (yield from self._keep_copy(job, handoff)):
+                        self._leave_strays(handoff)
+                        return
+                    self._journal.end_doubt(handoff.name)
+                yield from self._delete_copy(job, handoff)
 
     def _claim(self, handoff: Handoff) -> Steps:
         """On the target, take ownership of the slots once the handoff is saved and replicated."""
@@ -153,7 +154,7 @@ class Completion:
         return self._last_copy.may_discard(receipt)
 
     def _leave_strays(self, handoff: Handoff) -> None:
-        """End a handoff without deleting its keys. If it waited for room, a successor could delete them."""
+        """End a handoff without deleting its keys, so that it does not block their slots."""
         self._context.log(Level.WARNING, strays_warning(handoff.slots))
         self._journal.drop(handoff.name)
 

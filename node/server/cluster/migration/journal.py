@@ -14,7 +14,14 @@ from collections.abc import Callable
 from typing import NamedTuple
 
 from shoal.cluster.effects import Level
-from shoal.cluster.events import ClaimSlots, DropHandoff, HandoffEvent, HandoffsCopied, SaveHandoff
+from shoal.cluster.events import (
+    ClaimSlots,
+    DropHandoff,
+    HandoffEvent,
+    HandoffKeysKept,
+    HandoffsCopied,
+    SaveHandoff,
+)
 from shoal.cluster.state.handoff_state import HANDOFFS_FIELD, Handoff, format_handoffs, parse_handoffs
 from shoal.node.replication.stream import GETACK
 from shoal.node.resp.writer import encode_command
@@ -81,6 +88,10 @@ class Journal:
     def drop(self, name: str) -> None:
         self._step(DropHandoff(name))
 
+    def end_doubt(self, name: str) -> None:
+        """Save and replicate a doubted handoff from now on, because its keys are in a kept copy."""
+        self._step(HandoffKeysKept(name))
+
     def may_claim(self, handoff: Handoff) -> bool:
         """Whether this node may take the slots now: as their target, or back from a target that is lost."""
         return self._cluster.machine.may_claim(handoff)
@@ -132,7 +143,7 @@ class Journal:
             self._context.log(Level.WARNING, f"Ignoring the primary's slot migrations: {problem}")
             return
         self._context.published_handoffs = text
-        if not self.is_published and self.view.myself.is_replica:
+        if self.view.myself.is_replica and (not self.is_published or self.view.doubted_handoffs):
             if self.handoffs.keys() - {handoff.name for handoff in handoffs}:
                 self.on_primary_finished()
                 if self._aof.is_whole:  # or a power failure would bring the deleted copy back
@@ -164,7 +175,8 @@ class Journal:
             self._aof.pending.append(as_commands({HANDOFFS_FIELD: text}))
 
     def _fields(self) -> dict[bytes, bytes]:
-        return {HANDOFFS_FIELD: self._text} if self.handoffs else {}
+        text = self._text
+        return {HANDOFFS_FIELD: text} if text else {}
 
     @property
     def is_published(self) -> bool:
@@ -173,7 +185,7 @@ class Journal:
 
     @property
     def _text(self) -> bytes:
-        return format_handoffs(self.handoffs.values()).encode() if self.handoffs else b""
+        return format_handoffs(self.view.durable_handoffs).encode() if self.handoffs else b""
 
     # --- confirming --------------------------------------------------------------------------------
 
