@@ -9,14 +9,14 @@ import pytest
 
 from shoal.cluster.state.handoff_state import Stage
 from tests.sim.failover.restarts import kept_key_counts
-from tests.sim.migration.move import KEY, Move
-from tests.sim.migration.test_finished_handoffs import (
+from tests.sim.migration.missed_imports import (
     assert_keeps_key,
     let_migration_end,
     lose_both_primaries_behind_a_partition,
     stages,
     with_and_without_aof,
 )
+from tests.sim.migration.move import KEY, Move
 from tests.sim.nodes.node import PORT, Node
 
 

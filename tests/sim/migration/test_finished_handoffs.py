@@ -9,15 +9,18 @@ import pytest
 
 from shoal.cluster.state.handoff_state import Stage
 from tests.sim.failover.restarts import kept_key_counts
+from tests.sim.migration.missed_imports import (
+    assert_keeps_key,
+    let_migration_end,
+    lose_both_primaries_behind_a_partition,
+    stages,
+    with_and_without_aof,
+)
 from tests.sim.migration.move import KEY, Move
 from tests.sim.nodes.cluster import tag_of
 from tests.sim.nodes.node import PORT, Node
 from tests.sim.nodes.tool import run_tool
 from tests.unit.server.client import fields
-
-
-def stages(node: Node) -> list[Stage]:
-    return [handoff.stage for handoff in node.view.handoffs.values()]
 
 
 def full_syncs_of(move: Move, primary: Node) -> str:
@@ -87,11 +90,6 @@ def stall_at(move: Move, replica: Node, stage: Stage, begin) -> None:
     let_migration_end(move)
 
 
-def let_migration_end(move: Move) -> None:
-    move.source.server.config.rdb_key_save_delay = 0
-    move.run_until(lambda: not stages(move.target) and not stages(move.source), "the migration ends")
-
-
 def import_again(move: Move) -> None:
     move.start()
     move.run_until(lambda: move.status()["state"] == "success", "the slots are here")
@@ -136,9 +134,6 @@ def miss_an_import(move: Move, replica: Node, stage: Stage) -> None:
     move.ask(replica, "SAVE")
 
 
-with_and_without_aof = pytest.mark.parametrize("appendonly", [False, True], ids=["snapshot", "AOF"])
-
-
 @with_and_without_aof
 def test_a_replica_serves_an_import_whose_end_it_could_not_save_after_a_forced_failover(appendonly):
     move = Move((0, 1, 0), appendonly=appendonly)
@@ -166,12 +161,6 @@ def test_an_outdated_handoff_does_not_delete_the_last_copy_after_a_takeover(appe
     move.ask(replica, "CLUSTER", "FAILOVER", "TAKEOVER")
     move.run(5000)
     assert_keeps_key(move, replica)
-
-
-def assert_keeps_key(move: Move, replica: Node) -> None:
-    move.run_until(lambda: not stages(replica), "the handoff ends")
-    assert replica.server.is_primary
-    assert move.ask(replica, "CLUSTER", "GETKEYSINSLOT", 0, 10) == [KEY]
 
 
 @pytest.mark.parametrize("when", ["before", "after"])
@@ -234,21 +223,6 @@ def test_a_takeover_saves_the_keys_of_slots_that_were_forced_back_on_their_empty
     move.run_until(lambda: not stages(replica), "the handoff ends")
     assert move.ask(move.source, "GET", KEY) is None
     assert kept_key_counts(replica) == [1]
-
-
-def lose_both_primaries_behind_a_partition(delay_ms=1500, replicas=1, **directives) -> tuple[Move, Node]:
-    """Cut the target's replicas off during an import, which then succeeds. They have the only copies left."""
-    move = Move((0, replicas, 0), **{"appendonly": True, **directives})
-    replica = move.shards[1][1]
-    move.hold_in_snapshot()
-    move.run(delay_ms)
-    cut_off = [node.host for node in move.shards[1][1:]]
-    move.network.cut(cut_off, [node.host for node in move.nodes if node.host not in cut_off])
-    let_migration_end(move)
-    assert not len(move.source.server.keyspace)
-    move.source.kill()
-    move.target.kill()
-    return move, replica
 
 
 @pytest.mark.parametrize("delay_ms", range(1100, 2100, 200))
