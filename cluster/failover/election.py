@@ -466,6 +466,7 @@ def replace_primary(context: FailoverContext, primary: Node, *, may_undo: bool =
     )
     context.promotion = Promotion(context.myself.config_epoch, primary, outsiders)
     inherited_handoffs.spare_unclaimed(context)
+    inherited_handoffs.inherit_doubts(context, primary)
     dropped_slots.leave_out(context, primary)
     slots = primary.slot_bits
     replica_progress.note_predecessor(context, primary)

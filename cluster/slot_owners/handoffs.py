@@ -116,9 +116,10 @@ def _save(context: SlotContext, handoff: Handoff) -> None:
     target = context.view.nodes.get(handoff.peer)
     if handoff.stage is Stage.LEAVING and context.myself.is_primary and target is not None:
         absent_owners.send_before_slots(context, target)
-    previous = context.view.handoffs.get(handoff.name)
-    if previous is not None and previous.stage is Stage.ACCEPTED:
-        context.view.doubt([handoff])  # our shard may have used the grant without our knowledge
+    previous = context.view.handoffs.get(handoff.name, handoff)
+    voids_grant = previous.stage is Stage.ACCEPTED and handoff.stage is Stage.DISCARDING
+    if voids_grant and len(own_shard(context.view).nodes) > 1:
+        context.view.doubt([handoff])  # another node may have used the grant without our knowledge
     context.view.handoffs[handoff.name] = handoff
     epochs.observe(context, handoff.epoch)
     context.changed()

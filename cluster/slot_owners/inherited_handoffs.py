@@ -10,13 +10,13 @@ Even that claim may be outdated, or an operator may have forced it. We cannot te
 import, whose values may be truncated and must not be served. So a handoff that may be outdated is *doubted*:
 - A replica doubts its handoffs after a restart or a change of its primary, until that sends them again. It
   also does if it takes over without a vote while it is out of sync.
-- A primary doubts an import that it discards after the grant, because its predecessor may have finished it.
-- A primary writes the keys of a doubted handoff into a kept copy before it deletes them. Until then, it
-  leaves the handoff out of its files and its replication stream. So they become stray keys if the copy fails,
-  or if a restart or a failover interrupts it.
+- A restarted or promoted primary doubts those that are older than an earlier promotion in its shard.
+- A restarted primary also doubts those of Redis and Valkey, which its data files can bring back.
+- A primary doubts an import that it discards after the grant, if another node may have finished it.
 
-A restarted primary trusts its other handoffs, because it takes no step before it has saved them. It doubts
-those of Redis and Valkey, which its data files can bring back.
+A primary writes the keys of a doubted handoff into a kept copy before it deletes them. Meanwhile it
+*withholds* the handoff from its files and its replicas. So the keys become stray keys if the copy fails, or
+if a restart or a failover interrupts it.
 """
 
 from __future__ import annotations
@@ -56,6 +56,12 @@ def doubt_unless_in_sync(context: SlotContext, primary: Node) -> None:
     is_silent = context.now_ms - primary.contact.data_received_ms > context.settings.node_timeout_ms
     if is_silent or primary.has_timed_out or not context.is_in_sync:
         context.view.doubt(context.view.handoffs.values())
+
+
+def inherit_doubts(context: SlotContext, primary: Node) -> None:
+    """Doubt the handoffs that the primary whom we replace may have doubted. It does not tell us which."""
+    view = context.view
+    view.doubt(each for each in view.handoffs.values() if each.may_be_doubted_by(primary.config_epoch))
 
 
 def _spare(context: SlotContext, handoff: Handoff, slots: int) -> None:

@@ -97,7 +97,7 @@ def saved_config(view: ClusterView) -> SavedConfig:
         last_vote_epoch=view.last_vote_epoch,
         migrating=tuple((slot, node.id) for slot, node in sorted(view.migrating.items())),
         importing=tuple((slot, node.id) for slot, node in sorted(view.importing.items())),
-        handoffs=view.durable_handoffs,
+        handoffs=view.persisted_handoffs,
         former_addresses=tuple(
             sorted((n.id, n.connection.former_address) for n in nodes if n.connection.former_address)
         ),
@@ -171,7 +171,7 @@ def restore_view(saved: SavedConfig, now_ms: int) -> ClusterView:
             mark(slot, loaded[node_id])
     view.changed_marks.clear()
     view.handoffs = {handoff.name: handoff for handoff in saved.handoffs}
-    view.doubt(each for each in saved.handoffs if view.myself.is_replica or each.peer == FOREIGN_PEER)
+    view.doubt(each for each in saved.handoffs if _may_be_inherited(view.myself, each))
     # In a file written by hand or by an old server, the current epoch may be below a config epoch.
     view.current_epoch = max(saved.current_epoch, *(node.config_epoch for node in loaded.values()))
     translate(saved, view)
@@ -190,6 +190,11 @@ def _restore_dropped_claims(view: ClusterView, unclaimed: int, now_ms: int) -> N
     for node in view.others():
         if node.slot_bits & unclaimed:
             node.claims = Claims(dropped_ms=now_ms)
+
+
+def _may_be_inherited(me: Node, handoff: Handoff) -> bool:
+    """Whether a saved handoff may be another primary's, and so outdated (see inherited_handoffs.py)."""
+    return me.is_replica or handoff.peer == FOREIGN_PEER or handoff.may_be_doubted_by(me.config_epoch)
 
 
 def _restore_node(entry: SavedNode, now_ms: int) -> Node:

@@ -78,7 +78,7 @@ class ClusterView(Variables):
     handoffs: dict[str, Handoff] = field(default_factory=dict)
     """This shard's atomic slot migrations, by name (see handoffs.py)."""
     doubted_handoffs: frozenset[str] = frozenset()
-    """The names of those that would delete keys, but may be outdated (see inherited_handoffs.py)."""
+    """The names of those that may be outdated (see inherited_handoffs.py)."""
     records: dict[str, ShardRecord] = field(default_factory=dict)
     """The newest record of each shard, by the shard's ID (see health/records.py)."""
     election_epochs: dict[str, int] = field(default_factory=dict)
@@ -133,14 +133,17 @@ class ClusterView(Variables):
     # Handoffs
 
     def doubt(self, handoffs: Iterable[Handoff]) -> None:
-        """Have the keys of these handoffs saved aside, if their present stage leads us to delete them."""
-        self.doubted_handoffs |= {handoff.name for handoff in handoffs if handoff.stage in DELETING}
+        """Mark these handoffs as possibly outdated."""
+        self.doubted_handoffs |= {handoff.name for handoff in handoffs}
+
+    def withholds(self, handoff: Handoff) -> bool:
+        """Whether a handoff stays in this primary's memory, because it is doubted and would delete keys."""
+        return self.myself.is_primary and handoff.name in self.doubted_handoffs and handoff.stage in DELETING
 
     @property
-    def durable_handoffs(self) -> tuple[Handoff, ...]:
-        """The handoffs for the disk and the replicas. A primary's doubted ones stay in its memory."""
-        withheld = self.doubted_handoffs if self.myself.is_primary else ()
-        return tuple(handoff for handoff in self.handoffs.values() if handoff.name not in withheld)
+    def persisted_handoffs(self) -> tuple[Handoff, ...]:
+        """The handoffs that go to the disk and the replicas."""
+        return tuple(handoff for handoff in self.handoffs.values() if not self.withholds(handoff))
 
     # Voters
 

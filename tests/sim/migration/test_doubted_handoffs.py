@@ -137,12 +137,69 @@ def test_a_takeover_saves_an_accepted_import_that_was_forced_back_on_its_empty_s
     assert_saves_key(move, replica)
 
 
-def test_a_restart_from_a_snapshot_saves_an_accepted_import_that_a_takeover_could_not_claim():
+@pytest.mark.parametrize("forgets", [False, True], ids=["predecessor known", "predecessor forgotten"])
+def test_a_restart_from_a_snapshot_saves_an_accepted_import_that_a_takeover_could_not_claim(forgets):
     move, replica = miss_the_claim(appendonly=False)
     move.source.kill()
     replica.start()
     move.ask(replica, "CLUSTER", "FAILOVER", "TAKEOVER")
+    if forgets:
+        move.ask(replica, "CLUSTER", "FORGET", move.target.id)
     move.run(500)
     assert stages(replica) == [Stage.ACCEPTED]
     move.crash_and_restart(replica)
     assert_saves_key(move, replica)
+
+
+def test_a_lone_target_that_crashes_after_the_grant_saves_no_copy():
+    move = Move(appendonly=False, save=((3600, 1),))
+    target = move.target
+
+    def pause_once_saved(node):
+        if b"accepted" in bytes(node.storage.files["nodes.conf"].data):
+            node.pause()
+
+    target.after_turn = pause_once_saved
+    move.start()
+    move.run_until(lambda: not target.is_responsive, "the target has saved the grant", every_ms=1)
+    target.after_turn = lambda node: None
+    move.crash_and_restart(target)
+    assert len(target.server.keyspace) == 1
+    move.finish()
+    assert move.owner_of(0) is move.source
+    assert not len(target.server.keyspace)
+    assert kept_key_counts(target) == []
+
+
+@with_and_without_aof
+@pytest.mark.parametrize("durable_replicas", [0, 1])
+def test_a_restart_and_a_planned_failover_during_an_import_save_no_copy(appendonly, durable_replicas):
+    move = Move((1, 1, 1), appendonly=appendonly, cluster_durable_replicas=durable_replicas)
+    replica = move.shards[1][1]
+    move.hold_in_snapshot()
+    move.run(1500)
+    move.ask(replica, "SAVE")
+    move.crash_and_restart(replica)
+    move.run(4000)
+    assert stages(replica) == [Stage.ARRIVING]
+    move.ask(replica, "CLUSTER", "FAILOVER")
+    move.run_until(lambda: replica.server.is_primary and not stages(replica), "it discards the import")
+    assert not len(replica.server.keyspace)
+    assert kept_key_counts(replica) == []
+
+
+def test_a_second_successor_saves_the_keys_of_an_export_that_the_first_has_doubted():
+    move = Move((2, 0, 0), appendonly=True)
+    _, first, second = move.shards[0]
+    move.hold_in_handoff()
+    move.source.kill()
+    move.network.cut([first.host, second.host], [move.target.host], port=PORT)
+    move.ask(first, "CLUSTER", "FAILOVER", "TAKEOVER")
+    move.run(3000)
+    move.ask(second, "CLUSTER", "FAILOVER", "TAKEOVER")  # in sync, so it has no doubt of its own
+    first.kill()
+    move.run(1000)
+    for slot in range(10):
+        move.ask(move.target, "CLUSTER", "SETSLOT", slot, "NODE", move.target.id)
+    move.ask(move.target, "CLUSTER", "BUMPEPOCH")
+    assert_saves_key(move, second)

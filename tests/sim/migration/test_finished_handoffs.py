@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import errno
 from copy import copy
+from functools import partial
 
 import pytest
 
-from shoal.cluster.state.handoff_state import Stage
+from shoal.cluster.state.handoff_state import PAUSED_ON_SOURCE, Stage
 from tests.sim.failover.restarts import kept_key_counts
 from tests.sim.migration.missed_imports import (
     assert_keeps_key,
@@ -108,11 +109,11 @@ def stall_in_cancelled_import(move: Move, replica: Node) -> None:
     import_again(move)
 
 
-def stall_in_export(move: Move, replica: Node) -> None:
+def stall_in_export(move: Move, replica: Node, stage=Stage.TRIMMING) -> None:
     move.start()
     move.finish()
     move.source, move.target = move.target, move.source
-    stall_at(move, replica, Stage.TRIMMING, move.start)
+    stall_at(move, replica, stage, move.start)
     move.source, move.target = move.target, move.source
     import_again(move)
 
@@ -122,13 +123,14 @@ STALLS = {
     Stage.DISCARDING: stall_in_cancelled_import,
     Stage.TRIMMING: stall_in_export,
 }
+PAUSED_STALLS = {stage: partial(stall_in_export, stage=stage) for stage in PAUSED_ON_SOURCE}
 
 
 def miss_an_import(move: Move, replica: Node, stage: Stage) -> None:
     """Let the replica store the keys of an import, while its nodes.conf stays at an earlier stage."""
     primary = move.target
     move.ask(primary, "SET", tag_of(next(iter(primary.view.myself.slots()))), "stays")
-    STALLS[stage](move, replica)
+    (STALLS | PAUSED_STALLS)[stage](move, replica)
     replica.resume()
     move.run(3000)
     move.ask(replica, "SAVE")
@@ -207,10 +209,11 @@ def test_a_takeover_keeps_the_keys_of_slots_that_were_forced_on_a_third_shard():
     assert_keeps_key(move, replica)
 
 
-def test_a_takeover_saves_the_keys_of_slots_that_were_forced_back_on_their_empty_source():
+@pytest.mark.parametrize("stage", [*STALLS, *PAUSED_STALLS])
+def test_a_takeover_saves_the_keys_of_slots_that_were_forced_back_on_their_empty_source(stage):
     move = Move((0, 1, 0), appendonly=True)
     replica = move.shards[1][1]
-    miss_an_import(move, replica, Stage.ARRIVING)
+    miss_an_import(move, replica, stage)
     replica.kill()
     move.target.kill()
     for slot in range(10):

@@ -69,6 +69,8 @@ class Journal:
         self._context.published_handoffs = published
         self._position = Position()
         """Where the stream was after the last change of the handoffs."""
+        self._informed: list[Replica] = []
+        """The replicas to which we have sent the present handoffs."""
         self.on_primary_finished: Callable[[], None] = lambda: None
         """Called on a replica when its primary has dropped a handoff."""
         self._awaited_ids: list[str] = []
@@ -82,7 +84,7 @@ class Journal:
     # --- writing -----------------------------------------------------------------------------------
 
     def write(self, handoff: Handoff) -> None:
-        """Set a migration's stage. It is durable only after `confirm_handoffs`."""
+        """Set a migration's stage. It is durable after `confirm_handoffs`, unless the view withholds it."""
         self._step(SaveHandoff(handoff))
 
     def drop(self, name: str) -> None:
@@ -116,9 +118,20 @@ class Journal:
         self._context.published_handoffs = text
         self._append_to_aof(text)
         if stream.is_recording:
-            self._propagation.flush()
-            stream.forward(encode_command((b"REPLCONF", b"GETACK", GETACK_PREFIX + text)))
+            self._send(text)
             self._position = self.request_acks()
+
+    def repeat_for_new_replicas(self) -> None:
+        """Send the handoffs again if a replica has connected. It may doubt them after a partial resync."""
+        stream = self._stream
+        text = self._context.published_handoffs
+        if text and not stream.is_frozen and any(each not in self._informed for each in stream.attached):
+            self._send(text)
+
+    def _send(self, text: bytes) -> None:
+        self._propagation.flush()
+        self._stream.forward(encode_command((b"REPLCONF", b"GETACK", GETACK_PREFIX + text)))
+        self._informed = list(self._stream.attached) if text else []
 
     def request_acks(self) -> Position:
         """Ask the replicas for an ACK, and return the position to wait for.
@@ -143,6 +156,7 @@ class Journal:
             self._context.log(Level.WARNING, f"Ignoring the primary's slot migrations: {problem}")
             return
         self._context.published_handoffs = text
+        # Even unchanged handoffs are adopted if we doubt ours, because that ends the doubt.
         if self.view.myself.is_replica and (not self.is_published or self.view.doubted_handoffs):
             if self.handoffs.keys() - {handoff.name for handoff in handoffs}:
                 self.on_primary_finished()
@@ -185,7 +199,7 @@ class Journal:
 
     @property
     def _text(self) -> bytes:
-        return format_handoffs(self.view.durable_handoffs).encode() if self.handoffs else b""
+        return format_handoffs(self.view.persisted_handoffs).encode() if self.handoffs else b""
 
     # --- confirming --------------------------------------------------------------------------------
 

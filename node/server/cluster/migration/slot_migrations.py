@@ -257,6 +257,7 @@ class SlotMigrations:
             delays.append(WAIT)
         else:
             self.journal.publish()
+            self.journal.repeat_for_new_replicas()
             self._resume_saved_handoffs()
             self._watch_replicas()
             for job, steps in list(self.running.items()):
