@@ -116,10 +116,6 @@ def _save(context: SlotContext, handoff: Handoff) -> None:
     target = context.view.nodes.get(handoff.peer)
     if handoff.stage is Stage.LEAVING and context.myself.is_primary and target is not None:
         absent_owners.send_before_slots(context, target)
-    previous = context.view.handoffs.get(handoff.name, handoff)
-    voids_grant = previous.stage is Stage.ACCEPTED and handoff.stage is Stage.DISCARDING
-    if voids_grant and len(own_shard(context.view).nodes) > 1:
-        context.view.doubt([handoff])  # another node may have used the grant without our knowledge
     context.view.handoffs[handoff.name] = handoff
     epochs.observe(context, handoff.epoch)
     context.changed()
@@ -361,6 +357,7 @@ def _exclude_returned(context: SlotContext, handoff: Handoff) -> bool:
         return False
     discardable = returned & ~own_shard(context.view).slots & ~context.view.importing_bits
     if discardable == handoff.slots:
+        context.view.doubt([handoff])  # an operator may have forced the slots on a source without their keys
         _save(context, replace(handoff, stage=Stage.DISCARDING))
     else:
         _exclude(context, handoff, returned)

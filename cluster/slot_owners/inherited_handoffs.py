@@ -10,9 +10,10 @@ Even that claim may be outdated, or an operator may have forced it. We cannot te
 import, whose values may be truncated and must not be served. So a handoff that may be outdated is *doubted*:
 - A replica doubts its handoffs after a restart or a change of its primary, until that sends them again. It
   also does if it takes over without a vote while it is out of sync.
-- A restarted or promoted primary doubts those that are older than an earlier promotion in its shard.
+- A restarted or promoted primary doubts those that may be older than an earlier promotion in its shard.
 - A restarted primary also doubts those of Redis and Valkey, which its data files can bring back.
-- A primary doubts an import that it discards after the grant, if another node may have finished it.
+- A primary doubts an accepted import if it restarts in a shard with other nodes, or if the slots have
+  returned to the source. A successor may have finished it.
 
 A primary writes the keys of a doubted handoff into a kept copy before it deletes them. Meanwhile it
 *withholds* the handoff from its files and its replicas. So the keys become stray keys if the copy fails, or

@@ -70,7 +70,7 @@ class Handoff:
     def may_be_doubted_by(self, config_epoch: int) -> bool:
         """Whether a primary with this epoch may have persisted the handoff although it doubted it.
 
-        A promotion since the grant shows in the epoch. In a deleting stage, a doubted handoff is withheld.
+        A greater epoch than the grant's may be from a promotion. A doubted handoff that deletes is withheld.
         """
         return config_epoch > self.epoch and self.stage not in DELETING
 

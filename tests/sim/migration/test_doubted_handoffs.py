@@ -151,19 +151,43 @@ def test_a_restart_from_a_snapshot_saves_an_accepted_import_that_a_takeover_coul
     assert_saves_key(move, replica)
 
 
-def test_a_lone_target_that_crashes_after_the_grant_saves_no_copy():
-    move = Move(appendonly=False, save=((3600, 1),))
+def kill_target_before_its_claim(move: Move) -> None:
     target = move.target
 
     def pause_once_saved(node):
-        if b"accepted" in bytes(node.storage.files["nodes.conf"].data):
+        if all(b"accepted" in bytes(each.storage.files["nodes.conf"].data) for each in move.shards[1]):
             node.pause()
 
     target.after_turn = pause_once_saved
     move.start()
     move.run_until(lambda: not target.is_responsive, "the target has saved the grant", every_ms=1)
     target.after_turn = lambda node: None
-    move.crash_and_restart(target)
+    target.kill()
+
+
+@with_and_without_aof
+def test_a_returning_target_saves_an_import_that_its_forgotten_successor_has_finished(appendonly):
+    move = Move((0, 1, 0), appendonly=appendonly, save=((3600, 1),))
+    successor = move.shards[1][1]
+    kill_target_before_its_claim(move)
+    move.run_until(
+        lambda: not len(move.source.server.keyspace) and not stages(move.source), "it has finished"
+    )
+    successor.kill()
+    for slot in range(10):
+        move.ask(move.source, "CLUSTER", "SETSLOT", slot, "NODE", move.source.id)
+    move.ask(move.source, "CLUSTER", "BUMPEPOCH")
+    for node in (move.source, move.shards[2][0]):
+        move.ask(node, "CLUSTER", "FORGET", successor.id)
+    move.target.start()
+    assert_saves_key(move, move.target)
+
+
+def test_a_lone_target_that_crashes_after_the_grant_saves_no_copy():
+    move = Move(appendonly=False, save=((3600, 1),))
+    target = move.target
+    kill_target_before_its_claim(move)
+    target.start()
     assert len(target.server.keyspace) == 1
     move.finish()
     assert move.owner_of(0) is move.source
