@@ -10,14 +10,14 @@ Even that claim may be outdated, or an operator may have forced it. We cannot te
 import, whose values may be truncated and must not be served. So a handoff that may be outdated is *doubted*:
 - A replica doubts its handoffs after a restart or a change of its primary, until that sends them again. It
   also does if it takes over without a vote while it is out of sync.
-- A restarted or promoted primary doubts those that may be older than an earlier promotion in its shard.
-- A restarted primary also doubts those of Redis and Valkey, which its data files can bring back.
+- A promoted replica doubts those that may be older than an earlier promotion in its shard.
+- A restarted primary doubts those of Redis and Valkey, which its data files can bring back.
 - A primary doubts an accepted import if it restarts in a shard with other nodes, or if the slots have
   returned to the source. A successor may have finished it.
 
-A primary writes the keys of a doubted handoff into a kept copy before it deletes them. Meanwhile it
-*withholds* the handoff from its files and its replicas. So the keys become stray keys if the copy fails, or
-if a restart or a failover interrupts it.
+A primary writes the keys of a doubted handoff into a kept copy before it deletes them. The doubt is in
+nodes.conf, so a restart begins the copy again. The replication stream cannot carry it, so the primary
+*withholds* the handoff there. The keys become stray keys if the copy fails, or if a failover interrupts it.
 """
 
 from __future__ import annotations

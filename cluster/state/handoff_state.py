@@ -68,7 +68,7 @@ class Handoff:
         return self.stage in (*PAUSED_ON_SOURCE, Stage.TRIMMING)
 
     def may_be_doubted_by(self, config_epoch: int) -> bool:
-        """Whether a primary with this epoch may have persisted the handoff although it doubted it.
+        """Whether a primary with this epoch may have replicated the handoff although it doubted it.
 
         A greater epoch than the grant's may be from a promotion. A doubted handoff that deletes is withheld.
         """

@@ -97,7 +97,7 @@ def saved_config(view: ClusterView) -> SavedConfig:
         last_vote_epoch=view.last_vote_epoch,
         migrating=tuple((slot, node.id) for slot, node in sorted(view.migrating.items())),
         importing=tuple((slot, node.id) for slot, node in sorted(view.importing.items())),
-        handoffs=view.persisted_handoffs,
+        handoffs=tuple(view.handoffs.values()),
         former_addresses=tuple(
             sorted((n.id, n.connection.former_address) for n in nodes if n.connection.former_address)
         ),
@@ -197,7 +197,7 @@ def _may_be_outdated(view: ClusterView, handoff: Handoff) -> bool:
     me = view.myself
     if handoff.stage is Stage.ACCEPTED and any(node.is_in_shard_of(me) for node in view.others()):
         return True
-    return me.is_replica or handoff.peer == FOREIGN_PEER or handoff.may_be_doubted_by(me.config_epoch)
+    return me.is_replica or handoff.peer == FOREIGN_PEER
 
 
 def _restore_node(entry: SavedNode, now_ms: int) -> Node:

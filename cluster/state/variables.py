@@ -114,6 +114,8 @@ class Variables:
     """Whether our shard has lost its last slot, and we have kept its keys and got no others since."""
     promoted_replicas: frozenset[str] = ids("promotedReplicas")
     """On a primary: its replicas that have become primaries without leaving the shard (see own_role.py)."""
+    doubted_handoffs: frozenset[str] = ids("doubtedHandoffs")
+    """The names of the handoffs that may be outdated (see inherited_handoffs.py)."""
     last_loss: LossRecord | None = variable("lastLoss", None, parse_loss_record)
     """Our latest report of discarded writes. No rule reads it."""
     last_save_ms: int = variable("lastSave", 0, parse_number)

@@ -77,8 +77,6 @@ class ClusterView(Variables):
     """The slots whose MIGRATING or IMPORTING state has yet to be sent to our replicas."""
     handoffs: dict[str, Handoff] = field(default_factory=dict)
     """This shard's atomic slot migrations, by name (see handoffs.py)."""
-    doubted_handoffs: frozenset[str] = frozenset()
-    """The names of those that may be outdated (see inherited_handoffs.py)."""
     records: dict[str, ShardRecord] = field(default_factory=dict)
     """The newest record of each shard, by the shard's ID (see health/records.py)."""
     election_epochs: dict[str, int] = field(default_factory=dict)
@@ -137,12 +135,12 @@ class ClusterView(Variables):
         self.doubted_handoffs |= {handoff.name for handoff in handoffs}
 
     def withholds(self, handoff: Handoff) -> bool:
-        """Whether a handoff stays in this primary's memory, because it is doubted and would delete keys."""
+        """Whether this primary keeps a handoff from its replicas, because it is doubted and deletes keys."""
         return self.myself.is_primary and handoff.name in self.doubted_handoffs and handoff.stage in DELETING
 
     @property
-    def persisted_handoffs(self) -> tuple[Handoff, ...]:
-        """The handoffs that go to the disk and the replicas."""
+    def replicated_handoffs(self) -> tuple[Handoff, ...]:
+        """The handoffs that go to the replicas and into data files."""
         return tuple(handoff for handoff in self.handoffs.values() if not self.withholds(handoff))
 
     # Voters

@@ -37,13 +37,12 @@ def assert_saves_key(move: Move, node: Node) -> None:
 
 
 @with_and_without_aof
-def test_a_restart_during_the_copy_leaves_stray_keys(appendonly):
+def test_a_restart_during_the_copy_begins_it_again(appendonly):
     move, replica = lose_both_primaries_behind_a_partition(appendonly=appendonly)
     move.ask(replica, "SAVE")
     take_over_with_a_slow_copy(move, replica)
     move.crash_and_restart(replica)
-    move.run(3000)
-    assert_keeps_key(move, replica)
+    assert_saves_key(move, replica)
 
 
 def test_a_restart_leaves_stray_keys_if_nothing_was_saved_after_the_promotion():

@@ -84,14 +84,14 @@ class Journal:
     # --- writing -----------------------------------------------------------------------------------
 
     def write(self, handoff: Handoff) -> None:
-        """Set a migration's stage. It is durable after `confirm_handoffs`, unless the view withholds it."""
+        """Set a migration's stage. It is durable only after `confirm_handoffs`."""
         self._step(SaveHandoff(handoff))
 
     def drop(self, name: str) -> None:
         self._step(DropHandoff(name))
 
     def end_doubt(self, name: str) -> None:
-        """Save and replicate a doubted handoff from now on, because its keys are in a kept copy."""
+        """Replicate a doubted handoff from now on, because its keys are in a kept copy."""
         self._step(HandoffKeysKept(name))
 
     def may_claim(self, handoff: Handoff) -> bool:
@@ -199,7 +199,7 @@ class Journal:
 
     @property
     def _text(self) -> bytes:
-        return format_handoffs(self.view.persisted_handoffs).encode() if self.handoffs else b""
+        return format_handoffs(self.view.replicated_handoffs).encode() if self.handoffs else b""
 
     # --- confirming --------------------------------------------------------------------------------
 
