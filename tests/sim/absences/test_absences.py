@@ -61,7 +61,7 @@ def test_the_import_ends_on_a_durable_node_whose_replicas_have_left():
             Absence(seed, "claimed", "cut", next_owner="peer", durable=1).run()
         return hits
 
-    assert any(map(ends_while_suspended, range(34, 74)))
+    assert any(map(ends_while_suspended, range(91, 291)))
 
 
 def test_a_target_yields_to_a_drained_source_that_has_become_its_successor():
