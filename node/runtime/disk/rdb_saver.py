@@ -51,6 +51,8 @@ class RdbSaver:
         """The destination of the latest background save. CONFIG SET may have changed `path` since."""
         self._startup_path = self.path
         self._changes_at_start = 0
+        self._started_at = 0
+        """When the latest background save began, in seconds of the steady clock."""
         self._save_ms = 0
         """The time in the signature of the latest save."""
         self._failed_at = 0
@@ -70,6 +72,7 @@ class RdbSaver:
         server.statistics.snapshots_begun += 1  # `total_forks` in INFO
         self.target = self.path
         self._changes_at_start = server.keyspace.changes
+        self._started_at = self.disk.system.steady_ms() // 1000
         try:
             self._running = SnapshotFile(
                 self._encoder(snapshot_fields(server.context, server.replication.stream)),
@@ -119,7 +122,8 @@ class RdbSaver:
             if self._running is save:
                 reply = OK
                 self._record_signature(self.target)
-                self._succeeded(self._changes_at_start, save.encoder.copied, seconds=self._end())
+                self._end()
+                self._succeeded(self._changes_at_start, save.encoder.copied, self._started_at)
                 self.log.notice("Background saving terminated with success")
         except OSError as error:
             if self._running is save:
@@ -157,12 +161,10 @@ class RdbSaver:
             self._running.abandon()
             self._end()
 
-    def _end(self) -> int:
-        """Record that the background save is over, whatever its result. Returns its duration in seconds."""
-        seconds = self.server.arbiter.seconds(*SAVES)
+    def _end(self) -> None:
+        """Record that the background save is over, whatever its result."""
         self.server.arbiter.end(*SAVES)
         self._running = None
-        return seconds
 
     def replace(self, *, is_flushed: bool = True) -> bool:
         """After FLUSHALL, make sure that no snapshot brings the old keys back. Returns False on failure.
@@ -194,14 +196,14 @@ class RdbSaver:
         """Save while blocking the node. Returns False on failure."""
         server = self.server
         server.arbiter.make_way(DatasetJob.BLOCKING_SAVE)
-        started = self.disk.system.steady_ms() // 1000
+        started_at = self.disk.system.steady_ms() // 1000
         changes = server.keyspace.changes
         auxiliary = snapshot_fields(server.context, server.replication.stream)
         self._log_portability()
         encoder = self._encoder(auxiliary)
         if not self._write_now(encoder):
             return False
-        self._succeeded(changes, encoder.copied, seconds=self.disk.system.steady_ms() // 1000 - started)
+        self._succeeded(changes, encoder.copied, started_at)
         self._tell_cluster()
         return True
 
@@ -247,7 +249,7 @@ class RdbSaver:
     def _temporary(self, pid: int) -> Path:
         return self.path.with_name(f"temp-{pid}.rdb")
 
-    def _succeeded(self, changes: int, copied: int, *, seconds: int) -> None:
+    def _succeeded(self, changes: int, copied: int, started_at: int) -> None:
         """Record a successful save.
 
         `changes` is `Keyspace.changes` at its start. `copied` is the size in bytes of the keys that were
@@ -257,7 +259,7 @@ class RdbSaver:
         state.last_save_time = self.disk.system.unix_ms() // 1000
         state.saved_at = self.disk.system.steady_ms() // 1000
         self.server.gates.last_save_ok = True
-        state.last_save_seconds = seconds
+        state.last_save_seconds = state.saved_at - started_at
         state.changes_saved = changes
         state.is_older_than_load = False  # the file now has what was loaded from the AOF
         state.last_save_copied = copied

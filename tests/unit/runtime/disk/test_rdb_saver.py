@@ -12,6 +12,7 @@ from shoal.node.runtime.disk.disk import Disk
 from shoal.node.runtime.disk.rdb_saver import GIVEN_UP, RdbSaver
 from shoal.node.runtime.disk.slices import SLICE_BYTES
 from shoal.node.runtime.process.log import Log
+from shoal.node.runtime.system import System
 from shoal.node.server.state.client_state import Blocked, BlockReason
 from tests.unit.server.client import World
 
@@ -51,6 +52,19 @@ async def test_a_save_can_be_aborted_before_its_task_starts(tmp_path: Path) -> N
     assert client.received() == [GIVEN_UP]
     assert os.listdir(tmp_path) == []
     assert "rdb_last_bgsave_status:ok" in client("INFO", "persistence"), "nothing has failed"
+
+
+async def test_the_duration_of_a_save_includes_the_time_since_the_last_turn(tmp_path: Path) -> None:
+    world = World(dir=str(tmp_path))
+    disk = Disk()
+    disk.system = System()
+    disk.system.steady_ms = lambda: 6240
+    snapshots = RdbSaver(world.server, Log("", "nothing"), disk)
+    save = snapshots.begin(None)
+    assert save is not None
+    disk.system.steady_ms = lambda: 9016
+    assert await snapshots.run(save, None)
+    assert "rdb_last_bgsave_time_sec:3\r\n" in world.client()("INFO", "persistence")
 
 
 def test_rdbcompression_controls_compression(tmp_path: Path) -> None:
