@@ -369,6 +369,8 @@ class HandoffsCopied:
     """On a replica: these are all handoffs of its primary."""
 
     handoffs: tuple[Handoff, ...]
+    doubted: frozenset[str]
+    """The names of those that the primary has not confirmed."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -99,10 +99,11 @@ def handle(context: SlotContext, event: HandoffEvent) -> None:
             context.view.doubted_handoffs -= {name}
             context.changed()
             _persist(context)
-        case HandoffsCopied(handoffs):
+        case HandoffsCopied(handoffs, doubted):
             drop_all(context)
             for handoff in handoffs:
                 _save(context, handoff)
+            context.view.doubt(each for each in handoffs if each.name in doubted)
         case ClaimSlots(slots):
             epochs.set_own(context, epochs.next_epoch(context))
             context.view.assign(slots, context.myself)

@@ -160,6 +160,24 @@ def test_a_promoted_replica_discards_an_unfinished_import(
         wait_until(lambda: not stored_keys(shards.ours), "the keys are deleted")
 
 
+def test_the_record_of_another_import_does_not_end_a_restarted_replicas_doubt(tmp_path: Path) -> None:
+    with two_shards(tmp_path, VALKEY) as shards:
+        source, target, ours = shards.source, shards.target, shards.ours
+        replicate(ours, target)
+        shards.start_endless_import()
+        catch_up(ours, target)
+        ours.ask("SAVE")
+        restart_as_shoal(ours, "--appendonly", "no")
+        catch_up(ours, target)
+        assert ours.log.count("Full resync from master") == 1  # another one would end the doubt
+        source.ask("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", SLOT + 1, SLOT + 1, "NODE", id_of(target))
+        nodes_conf = ours.directory / "nodes.conf"
+        wait_until(lambda: nodes_conf.read_text().count(FOREIGN_PEER) == 2, "it has both records")
+        ours.ask("CLUSTER", "FAILOVER", "TAKEOVER")  # in sync, so the takeover adds no doubt
+        wait_until(lambda: not stored_keys(ours), "the keys are deleted")
+        assert [check_snapshot(path, 0).keys for path in ours.directory.glob("*.kept-*")] == [30]
+
+
 def test_a_replica_does_not_repeat_the_takeover_that_valkey_propagates(tmp_path: Path) -> None:
     with (
         two_shards(tmp_path, VALKEY) as shards,

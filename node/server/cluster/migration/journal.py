@@ -148,22 +148,21 @@ class Journal:
     def _receive_record(self, argument: bytes) -> None:
         self.copy(argument.removeprefix(GETACK_PREFIX))
 
-    def copy(self, text: bytes) -> None:
-        """On a replica, adopt the primary's handoffs."""
+    def copy(self, text: bytes, doubted: frozenset[str] = frozenset()) -> None:
+        """On a replica, adopt the primary's handoffs. That ends our doubts, except about those `doubted`."""
         try:
             handoffs = parse_handoffs(text.decode("latin-1"))
         except ValueError as problem:
             self._context.log(Level.WARNING, f"Ignoring the primary's slot migrations: {problem}")
             return
         self._context.published_handoffs = text
-        # Even unchanged handoffs are adopted if we doubt ours, because that ends the doubt.
-        if self.view.myself.is_replica and (not self.is_published or self.view.doubted_handoffs):
+        if self.view.myself.is_replica and (not self.is_published or self.view.doubted_handoffs != doubted):
             if self.handoffs.keys() - {handoff.name for handoff in handoffs}:
                 self.on_primary_finished()
                 if self._aof.is_whole:  # or a power failure would bring the deleted copy back
                     self._context.effects.append(FsyncAofInBackground())
             self._append_to_aof(text)
-            self._cluster.step(HandoffsCopied(handoffs))
+            self._cluster.step(HandoffsCopied(handoffs, doubted))
             self._cluster.update_gates()
 
     def drop_finished(self) -> bool:

@@ -71,4 +71,6 @@ def _adopt(server: Server, handoffs: Sequence[Handoff]) -> None:
     if server.slot_migrations is None:
         server.replication.loaded_imports = kept
     else:
-        server.slot_migrations.journal.copy(format_handoffs(kept).encode())
+        journal = server.slot_migrations.journal
+        # Such a primary tells of one migration at a time, so the others may still be outdated.
+        journal.copy(format_handoffs(kept).encode(), journal.view.doubted_handoffs)
