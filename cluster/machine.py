@@ -71,6 +71,7 @@ from shoal.cluster.settings import DEFAULT_PRIORITY, ClusterSettings, Dataset
 from shoal.cluster.slot_owners import (
     drained_shards,
     handoffs,
+    inherited_handoffs,
     open_slots,
     outdated_handoffs,
     own_role,
@@ -113,6 +114,7 @@ class ClusterMachine:
         view = restore_view(saved, now_ms) if saved is not None else _fresh_view(rng, now_ms, known_as)
         if not view.myself.shard_id:
             view.myself.shard_id = known_as.shard_id if known_as else f"{rng.getrandbits(160):040x}"
+        inherited_handoffs.doubt_after_restart(view)
         self.view: Final = view
         """This node's view of the cluster. It is always the same object, so callers may keep a reference."""
         self._context = MachineContext(view, settings, rng, dataset)

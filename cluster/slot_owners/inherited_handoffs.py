@@ -1,4 +1,4 @@
-"""Keeps a promoted replica from deleting the last copy of a slot because of an outdated handoff.
+"""Keeps a promoted or restarted primary from deleting the last copy of a slot because of an outdated handoff.
 
 How it arises: a replica misses the end of a migration, or cannot save it. It takes over before it has synced.
 Why it matters: its shard may have got the slots since, so that the hidden keys exist nowhere else.
@@ -25,9 +25,10 @@ from __future__ import annotations
 from shoal.cluster.effects import Level
 from shoal.cluster.slot_owners import handoffs
 from shoal.cluster.slot_owners.context import SlotContext
-from shoal.cluster.state.handoff_state import DELETING, Handoff, format_ranges
+from shoal.cluster.state.handoff_state import DELETING, FOREIGN_PEER, Handoff, Stage, format_ranges
 from shoal.cluster.state.node import Node
 from shoal.cluster.state.shards import peer_shard
+from shoal.cluster.state.view import ClusterView
 
 
 def spare_unclaimed(context: SlotContext) -> None:
@@ -60,9 +61,24 @@ def doubt_unless_in_sync(context: SlotContext, primary: Node) -> None:
 
 
 def inherit_doubts(context: SlotContext, primary: Node) -> None:
-    """Doubt the handoffs that the primary whom we replace may have doubted. It does not tell us which."""
+    """Doubt the handoffs that the primary whom we replace may have doubted. It does not tell us which.
+
+    A greater epoch than the grant's may be from a promotion. It has withheld doubted handoffs that delete.
+    """
     view = context.view
-    view.doubt(each for each in view.handoffs.values() if each.may_be_doubted_by(primary.config_epoch))
+    for handoff in view.handoffs.values():
+        if primary.config_epoch > handoff.epoch and handoff.stage not in DELETING:
+            view.doubt([handoff])
+
+
+def doubt_after_restart(view: ClusterView) -> None:
+    """Doubt the saved handoffs that another node of our shard may have finished."""
+    me = view.myself
+    for handoff in view.handoffs.values():
+        may_have_successor = any(node.is_in_shard_of(me) for node in view.others())
+        may_be_claimed = handoff.stage is Stage.ACCEPTED and may_have_successor
+        if me.is_replica or handoff.peer == FOREIGN_PEER or may_be_claimed:
+            view.doubt([handoff])
 
 
 def _spare(context: SlotContext, handoff: Handoff, slots: int) -> None:

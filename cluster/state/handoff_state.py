@@ -67,13 +67,6 @@ class Handoff:
     def is_export(self) -> bool:
         return self.stage in (*PAUSED_ON_SOURCE, Stage.TRIMMING)
 
-    def may_be_doubted_by(self, config_epoch: int) -> bool:
-        """Whether a primary with this epoch may have replicated the handoff although it doubted it.
-
-        A greater epoch than the grant's may be from a promotion. A doubted handoff that deletes is withheld.
-        """
-        return config_epoch > self.epoch and self.stage not in DELETING
-
 
 def format_handoffs(handoffs: Iterable[Handoff]) -> str:
     """Format handoffs as one word: `name:stage:peer:shard:epoch:0-9:20-29,...`."""

@@ -12,7 +12,7 @@ from shoal.cluster.state.client_addresses import (
 )
 from shoal.cluster.state.former_addresses import FormerAddress, format_addresses, parse_addresses
 from shoal.cluster.state.former_variables import FormerVariables, translate
-from shoal.cluster.state.handoff_state import FOREIGN_PEER, Handoff, Stage, format_ranges, parse_ranges
+from shoal.cluster.state.handoff_state import Handoff, format_ranges, parse_ranges
 from shoal.cluster.state.node import Node
 from shoal.cluster.state.peer_state import Claims, Connection, Contact, DataAge
 from shoal.cluster.state.shard_records import ElectionEpochs, Records, format_records, parse_records
@@ -171,7 +171,6 @@ def restore_view(saved: SavedConfig, now_ms: int) -> ClusterView:
             mark(slot, loaded[node_id])
     view.changed_marks.clear()
     view.handoffs = {handoff.name: handoff for handoff in saved.handoffs}
-    view.doubt(each for each in saved.handoffs if _may_be_outdated(view, each))
     # In a file written by hand or by an old server, the current epoch may be below a config epoch.
     view.current_epoch = max(saved.current_epoch, *(node.config_epoch for node in loaded.values()))
     translate(saved, view)
@@ -190,14 +189,6 @@ def _restore_dropped_claims(view: ClusterView, unclaimed: int, now_ms: int) -> N
     for node in view.others():
         if node.slot_bits & unclaimed:
             node.claims = Claims(dropped_ms=now_ms)
-
-
-def _may_be_outdated(view: ClusterView, handoff: Handoff) -> bool:
-    """Whether another node of our shard may have finished a saved handoff (see inherited_handoffs.py)."""
-    me = view.myself
-    if handoff.stage is Stage.ACCEPTED and any(node.is_in_shard_of(me) for node in view.others()):
-        return True
-    return me.is_replica or handoff.peer == FOREIGN_PEER
 
 
 def _restore_node(entry: SavedNode, now_ms: int) -> Node:

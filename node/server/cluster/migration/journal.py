@@ -84,7 +84,7 @@ class Journal:
     # --- writing -----------------------------------------------------------------------------------
 
     def write(self, handoff: Handoff) -> None:
-        """Set a migration's stage. It is durable only after `confirm_handoffs`."""
+        """Set a migration's stage. It is on the disk only after `confirm_handoffs`."""
         self._step(SaveHandoff(handoff))
 
     def drop(self, name: str) -> None:
