@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from copy import copy
+
 import pytest
 
 from shoal.cluster.state.handoff_state import Stage
@@ -18,6 +20,17 @@ def stages(node: Node) -> list[Stage]:
 def let_migration_end(move: Move) -> None:
     move.source.server.config.rdb_key_save_delay = 0
     move.run_until(lambda: not stages(move.target) and not stages(move.source), "the migration ends")
+
+
+def force_slots_on(move: Move, node: Node) -> None:
+    """Give the migration's slots to a node, as an operator would."""
+    for slot in range(10):
+        move.ask(node, "CLUSTER", "SETSLOT", slot, "NODE", node.id)
+    move.ask(node, "CLUSTER", "BUMPEPOCH")
+
+
+def fill_the_places_for_copies(node: Node) -> None:
+    node.storage.files["dump.rdb.kept-1"] = copy(node.storage.files["nodes.conf"])
 
 
 def assert_keeps_key(move: Move, replica: Node) -> None:

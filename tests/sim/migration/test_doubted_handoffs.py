@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import errno
-from copy import copy
 
 import pytest
 
@@ -11,6 +10,8 @@ from shoal.cluster.state.handoff_state import Stage
 from tests.sim.failover.restarts import kept_key_counts
 from tests.sim.migration.missed_imports import (
     assert_keeps_key,
+    fill_the_places_for_copies,
+    force_slots_on,
     let_migration_end,
     lose_both_primaries_behind_a_partition,
     stages,
@@ -24,10 +25,6 @@ def take_over_with_a_slow_copy(move: Move, replica: Node) -> None:
     move.ask(replica, "CONFIG", "SET", "rdb-key-save-delay", 100_000_000)
     move.ask(replica, "CLUSTER", "FAILOVER", "TAKEOVER")
     move.run_until(lambda: replica.server.replication.last_copy.is_saving, "it writes the copy")
-
-
-def fill_the_places_for_copies(node: Node) -> None:
-    node.storage.files["dump.rdb.kept-1"] = copy(node.storage.files["nodes.conf"])
 
 
 def assert_saves_key(move: Move, node: Node) -> None:
@@ -126,9 +123,7 @@ def miss_the_claim(**directives) -> tuple[Move, Node]:
 
 def test_a_takeover_saves_an_accepted_import_that_was_forced_back_on_its_empty_source():
     move, replica = miss_the_claim(appendonly=True)
-    for slot in range(10):
-        move.ask(move.source, "CLUSTER", "SETSLOT", slot, "NODE", move.source.id)
-    move.ask(move.source, "CLUSTER", "BUMPEPOCH")
+    force_slots_on(move, move.source)
     replica.start()
     assert stages(replica) == [Stage.ACCEPTED]
     move.run(3000)
@@ -173,9 +168,7 @@ def test_a_returning_target_saves_an_import_that_its_forgotten_successor_has_fin
         lambda: not len(move.source.server.keyspace) and not stages(move.source), "it has finished"
     )
     successor.kill()
-    for slot in range(10):
-        move.ask(move.source, "CLUSTER", "SETSLOT", slot, "NODE", move.source.id)
-    move.ask(move.source, "CLUSTER", "BUMPEPOCH")
+    force_slots_on(move, move.source)
     for node in (move.source, move.shards[2][0]):
         move.ask(node, "CLUSTER", "FORGET", successor.id)
     move.target.start()
@@ -222,7 +215,5 @@ def test_a_second_successor_saves_the_keys_of_an_export_that_the_first_has_doubt
     move.ask(second, "CLUSTER", "FAILOVER", "TAKEOVER")  # in sync, so it has no doubt of its own
     first.kill()
     move.run(1000)
-    for slot in range(10):
-        move.ask(move.target, "CLUSTER", "SETSLOT", slot, "NODE", move.target.id)
-    move.ask(move.target, "CLUSTER", "BUMPEPOCH")
+    force_slots_on(move, move.target)
     assert_saves_key(move, second)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import errno
-from copy import copy
 from functools import partial
 
 import pytest
@@ -12,6 +11,8 @@ from shoal.cluster.state.handoff_state import PAUSED_ON_SOURCE, Stage
 from tests.sim.failover.restarts import kept_key_counts
 from tests.sim.migration.missed_imports import (
     assert_keeps_key,
+    fill_the_places_for_copies,
+    force_slots_on,
     let_migration_end,
     lose_both_primaries_behind_a_partition,
     stages,
@@ -216,9 +217,7 @@ def test_a_takeover_saves_the_keys_of_slots_that_were_forced_back_on_their_empty
     miss_an_import(move, replica, stage)
     replica.kill()
     move.target.kill()
-    for slot in range(10):
-        move.ask(move.source, "CLUSTER", "SETSLOT", slot, "NODE", move.source.id)
-    move.ask(move.source, "CLUSTER", "BUMPEPOCH")
+    force_slots_on(move, move.source)
     replica.nodes_conf.error = None
     replica.start()
     move.run(3000)
@@ -250,8 +249,7 @@ def test_a_takeover_saves_that_import_although_a_late_packet_of_its_primary_has_
 
 def test_a_takeover_leaves_such_an_import_as_stray_keys_if_it_cannot_save_it():
     move, replica = lose_both_primaries_behind_a_partition(replica_kept_copies=1)
-    files = replica.storage.files
-    files["dump.rdb.kept-1"] = copy(files["nodes.conf"])
+    fill_the_places_for_copies(replica)
     move.ask(replica, "CLUSTER", "FAILOVER", "TAKEOVER")
     assert_keeps_key(move, replica)
     assert sum("as stray keys" in line for line in move.log) == 1
@@ -264,8 +262,7 @@ def test_a_takeover_leaves_such_an_import_as_stray_keys_if_it_cannot_save_it():
 
 def test_a_cache_leaves_stray_keys_too_if_it_has_no_place_for_a_copy():
     move, replica = lose_both_primaries_behind_a_partition(replica_kept_copies=1, appendonly=False, save=())
-    files = replica.storage.files
-    files["dump.rdb.kept-1"] = copy(files["nodes.conf"])
+    fill_the_places_for_copies(replica)
     move.ask(replica, "CLUSTER", "FAILOVER", "TAKEOVER")
     assert_keeps_key(move, replica)
 
