@@ -41,7 +41,7 @@ from shoal.cli.transfer.memory_check import MemoryCheck
 from shoal.cli.transfer.sources import open_target
 from shoal.cluster.slot_sets import ALL_SLOTS, bits_of
 from shoal.cluster.slots import SLOT_COUNT, home_slot, key_slot
-from shoal.cluster.state.handoff_state import HANDOFFS_FIELD, parse_handoffs
+from shoal.cluster.state.handoff_state import HANDOFFS_FIELD, WITHHELD_HANDOFFS_FIELD, parse_handoffs
 
 _SCAN_KEYS = 2000
 _CONFLICTS_NAMED = 10
@@ -259,6 +259,7 @@ async def _check_file(
         used |= keys_by_database(parse_info(server.client.call("INFO", "keyspace").text))
         header = read_header(snapshot)
         handoffs = parse_handoffs(header.get(HANDOFFS_FIELD, b"").decode())
+        handoffs += parse_handoffs(header.get(WITHHELD_HANDOFFS_FIELD, b"").decode())
         in_doubt = keys_in_doubt(header)
     except ValueError as problem:
         raise CliError(f"cannot load {snapshot}: {problem}; nothing was restored") from problem

@@ -139,8 +139,12 @@ class ClusterView(Variables):
         return self.myself.is_primary and handoff.name in self.doubted_handoffs and handoff.stage in DELETING
 
     @property
+    def withheld_handoffs(self) -> tuple[Handoff, ...]:
+        return tuple(filter(self.withholds, self.handoffs.values()))
+
+    @property
     def replicated_handoffs(self) -> tuple[Handoff, ...]:
-        """The handoffs that go to the replicas and into data files."""
+        """The handoffs that go to the replicas, in the stream or in a snapshot."""
         return tuple(handoff for handoff in self.handoffs.values() if not self.withholds(handoff))
 
     # Voters

@@ -235,7 +235,7 @@ class ClusterMode:
         self._context.effects += self._step(event)
         self.outage.update()
         lacks_record = self.view.drains.shard_ids.isdisjoint((self.view.myself.shard_id, *self.view.handoffs))
-        if lacks_record and not any(map(self.view.withholds, self.view.handoffs.values())):
+        if lacks_record and not self.view.withheld_handoffs:
             self._replication.last_copy.end_discard()
         self._host_problems.check(self.save_error)  # records disk errors and clock jumps for CLUSTER EVENTS
         # The machine may have asked whether a primary would let this node replicate.

@@ -7,7 +7,15 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from shoal.cluster.state.handoff_state import FOREIGN_PEER, HANDOFFS_FIELD, Handoff, Stage, parse_handoffs
+from shoal.cluster.state.handoff_state import (
+    FOREIGN_PEER,
+    HANDOFFS_FIELD,
+    WITHHELD_HANDOFFS_FIELD,
+    Handoff,
+    Stage,
+    format_handoffs,
+    parse_handoffs,
+)
 from shoal.node.dataset.keyspace import Keyspace
 from shoal.node.replication.history import REPLID_SIZE, ResumePoint
 from shoal.node.server.config.versions import REDIS_VERSION
@@ -52,6 +60,8 @@ def snapshot_fields(context: ServerContext, stream: ReplicationStream) -> dict[b
     if context.cluster is not None and fields.get(HANDOFFS_FIELD, b"") != context.published_handoffs:
         # A paused stream has not carried the last change.
         fields[PUBLISHED_HANDOFFS_FIELD] = context.published_handoffs
+    if context.cluster is not None and (withheld := context.cluster.view.withheld_handoffs):
+        fields[WITHHELD_HANDOFFS_FIELD] = format_handoffs(withheld).encode()
     return fields
 
 

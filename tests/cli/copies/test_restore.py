@@ -15,7 +15,13 @@ from shoal.cli.embedded.snapshot_reader import SnapshotReader
 from shoal.cli.transfer.arrivals import Arrivals
 from shoal.cli.transfer.key_restorer import KeyRestorer
 from shoal.cluster.slots import key_slot
-from shoal.cluster.state.handoff_state import HANDOFFS_FIELD, Handoff, Stage, format_handoffs
+from shoal.cluster.state.handoff_state import (
+    HANDOFFS_FIELD,
+    WITHHELD_HANDOFFS_FIELD,
+    Handoff,
+    Stage,
+    format_handoffs,
+)
 from shoal.node.persistence import doubt_format
 from shoal.node.persistence.module_encoding import encode_saved
 from shoal.node.persistence.rdb_primitives import encode_string
@@ -128,9 +134,10 @@ def plain_snapshot_with(folder: Path, key: str) -> Path:
     return snapshot
 
 
-def test_the_keys_of_a_migration_are_restored_from_a_file_that_was_saved_before_it_ended(emptied, tmp_path):
+@pytest.mark.parametrize("field", [HANDOFFS_FIELD, WITHHELD_HANDOFFS_FIELD])
+def test_the_keys_of_a_migration_are_restored_from_a_file_saved_before_it_ended(emptied, tmp_path, field):
     arriving = Handoff("1" * 40, Stage.ARRIVING, 1 << key_slot(b"b"), "2" * 40, "3" * 40)
-    add_header_field(plain_snapshot_with(tmp_path, "b"), HANDOFFS_FIELD, format_handoffs([arriving]).encode())
+    add_header_field(plain_snapshot_with(tmp_path, "b"), field, format_handoffs([arriving]).encode())
     done = shoal("restore", emptied.url, tmp_path, "--json")
     assert done.status == 0 and contents(emptied) == DATA
     assert "during a migration of 1 slot" in str(done.document["warnings"])

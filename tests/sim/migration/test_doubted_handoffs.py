@@ -6,7 +6,8 @@ import errno
 
 import pytest
 
-from shoal.cluster.state.handoff_state import Stage
+from shoal.cluster.state.handoff_state import HANDOFFS_FIELD, WITHHELD_HANDOFFS_FIELD, Stage, parse_handoffs
+from shoal.node.server.replication.auxiliary_fields import snapshot_fields
 from tests.sim.failover.restarts import kept_key_counts
 from tests.sim.migration.missed_imports import (
     assert_keeps_key,
@@ -40,6 +41,14 @@ def test_a_restart_during_the_copy_begins_it_again(appendonly):
     take_over_with_a_slow_copy(move, replica)
     move.crash_and_restart(replica)
     assert_saves_key(move, replica)
+
+
+def test_a_snapshot_during_the_copy_names_the_handoff_for_a_restore_only():
+    move, replica = lose_both_primaries_behind_a_partition()
+    take_over_with_a_slow_copy(move, replica)
+    fields = snapshot_fields(replica.server.context, replica.server.replication.stream)
+    assert HANDOFFS_FIELD not in fields
+    assert parse_handoffs(fields[WITHHELD_HANDOFFS_FIELD].decode()) == tuple(replica.view.handoffs.values())
 
 
 def test_a_restart_leaves_stray_keys_if_nothing_was_saved_after_the_promotion():
