@@ -128,7 +128,8 @@ class PlanRunner:
 
     async def _wait_for_successors(self, error: UnavailableError) -> list[Move]:
         """Wait for the failover, and return the remaining moves between the current primaries."""
-        self._printer.warning(f"{error}. Going on as soon as all slots are served again.")
+        reason = str(error).rstrip(".")
+        self._printer.warning(f"{reason}. Going on as soon as all slots are served again.")
         before = self._cluster.view
         left = {target: slots - self._taken for target, slots in self._remaining.items()}
         with trio.move_on_after(TAKEOVER_TIMEOUT):
