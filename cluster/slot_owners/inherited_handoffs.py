@@ -63,7 +63,8 @@ def doubt_unless_in_sync(context: SlotContext, primary: Node) -> None:
 def inherit_doubts(context: SlotContext, primary: Node) -> None:
     """Doubt the handoffs that the primary whom we replace may have doubted. It does not tell us which.
 
-    A greater epoch than the grant's may be from a promotion. It has withheld doubted handoffs that delete.
+    A greater epoch than the grant's may be from a promotion. A handoff that deletes keys needs no doubt,
+    because the primary would have withheld it.
     """
     view = context.view
     for handoff in view.handoffs.values():
@@ -74,8 +75,8 @@ def inherit_doubts(context: SlotContext, primary: Node) -> None:
 def doubt_after_restart(view: ClusterView) -> None:
     """Doubt the saved handoffs that another node of our shard may have finished."""
     me = view.myself
+    may_have_successor = any(node.is_in_shard_of(me) for node in view.others())
     for handoff in view.handoffs.values():
-        may_have_successor = any(node.is_in_shard_of(me) for node in view.others())
         may_be_claimed = handoff.stage is Stage.ACCEPTED and may_have_successor
         if me.is_replica or handoff.peer == FOREIGN_PEER or may_be_claimed:
             view.doubt([handoff])

@@ -74,7 +74,10 @@ def parse_published_handoffs(fields: Mapping[bytes, bytes]) -> bytes:
 
 
 def parse_imports(fields: Mapping[bytes, bytes]) -> list[Handoff]:
-    """Return the atomic imports whose keys a file has, although they had not become this shard's."""
+    """Return the atomic imports whose keys a file has, although they had not become this shard's.
+
+    Withheld handoffs are left out, because a replica may restart from the snapshot of a full sync.
+    """
     try:
         handoffs = parse_handoffs(fields.get(HANDOFFS_FIELD, b"").decode("latin-1"))
     except ValueError:  # those of a later release
