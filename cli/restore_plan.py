@@ -40,6 +40,13 @@ class Contents(NamedTuple):
     handoffs: Sequence[Handoff]
     tombstones: Sequence[bytes] = ()
     """The keys in doubt that it lacks. Another snapshot may have an outdated copy of them."""
+    withheld: Sequence[Handoff] = ()
+    """Those of `handoffs` whose keys the node was writing into a kept copy."""
+
+    @property
+    def doubted(self) -> int:
+        """The slots with hidden keys that their owner may lack."""
+        return self.occupied & _union(each.slots for each in self.withheld)
 
     def copies(self, rank: Rank) -> int:
         """The slots for which the header gives this rank or a worse one."""
@@ -60,6 +67,10 @@ class Plan(NamedTuple):
     overlap: int
     """The slots that have keys in several parts."""
     tombstones: frozenset[bytes]
+
+    def slots_from(self, path: Path) -> int:
+        """Return the slots that are restored from this snapshot."""
+        return _union(part.slots for part in self.parts if part.snapshot.path == path)
 
 
 def plan_restore(

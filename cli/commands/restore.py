@@ -74,6 +74,7 @@ async def run_restore(
             )
         plan = plan_restore(snapshots, contents, last_wins=options.replace)
         _warn_of_copies(plan, printer)
+        _warn_of_doubted(plan, contents, printer)
         if choice := _choose(source_database, target_database):
             sizes = _only_database(choice.source, sizes, printer)
         # A script gives --replace on purpose, so only a person is asked.
@@ -258,8 +259,8 @@ async def _check_file(
         used = dict.fromkeys(await databases_with_definitions(server.link), 0)
         used |= keys_by_database(parse_info(server.client.call("INFO", "keyspace").text))
         header = read_header(snapshot)
-        handoffs = parse_handoffs(header.get(HANDOFFS_FIELD, b"").decode())
-        handoffs += parse_handoffs(header.get(WITHHELD_HANDOFFS_FIELD, b"").decode())
+        withheld = parse_handoffs(header.get(WITHHELD_HANDOFFS_FIELD, b"").decode())
+        handoffs = parse_handoffs(header.get(HANDOFFS_FIELD, b"").decode()) + withheld
         in_doubt = keys_in_doubt(header)
     except ValueError as problem:
         raise CliError(f"cannot load {snapshot}: {problem}; nothing was restored") from problem
@@ -278,7 +279,7 @@ async def _check_file(
     await server.link.select(0)
     found = await server.link.call_many([("EXISTS", key) for key in in_doubt])
     tombstones = [key for key, exists in zip(in_doubt, found, strict=True) if not exists]
-    return used, Contents(bits_of(slots), handoffs, tombstones)
+    return used, Contents(bits_of(slots), handoffs, tombstones, withheld)
 
 
 def _warn_of_copies(plan: Plan, printer: Printer) -> None:
@@ -289,6 +290,17 @@ def _warn_of_copies(plan: Plan, printer: Printer) -> None:
             printer.warning(
                 f"{part.snapshot.path.name} was saved during a migration of {amount}. "
                 "Their keys are included, but may be outdated or incomplete."
+            )
+
+
+def _warn_of_doubted(plan: Plan, contents: Mapping[Path, Contents], printer: Printer) -> None:
+    """Name the copies that are left out, although their node doubted that the slots' owner has the keys."""
+    for path, content in contents.items():
+        if left_out := content.doubted & ~plan.slots_from(path):
+            printer.warning(
+                f"Leaving out the keys of {count(left_out.bit_count(), 'slot')} in {path.name}, "
+                "which are from an interrupted migration. They may be outdated or incomplete, but the slots' "
+                "owner may lack them. To see them, restore that file alone into an empty server."
             )
 
 

@@ -143,6 +143,24 @@ def test_the_keys_of_a_migration_are_restored_from_a_file_saved_before_it_ended(
     assert "during a migration of 1 slot" in str(done.document["warnings"])
 
 
+@pytest.mark.parametrize(("field", "warns"), [(HANDOFFS_FIELD, False), (WITHHELD_HANDOFFS_FIELD, True)])
+def test_hidden_keys_that_their_owner_may_lack_are_left_out_with_a_warning(emptied, tmp_path, field, warns):
+    (owner,) = [path for path in tmp_path.glob("*.rdb") if DATA["b"] in path.read_bytes()]
+    (other,) = set(tmp_path.glob("*.rdb")) - {owner}
+    # Swap the files, so that each has a key of the other's slots.
+    with_a, with_b = other.read_bytes(), owner.read_bytes()
+    owner.write_bytes(with_a)
+    other.write_bytes(with_b)
+    slots = 1 << key_slot(b"b") | 1 << key_slot(b"f")
+    discarding = Handoff("1" * 40, Stage.DISCARDING, slots, "2" * 40, "3" * 40)
+    add_header_field(other, field, format_handoffs([discarding]).encode())
+    done = shoal("restore", emptied.url, tmp_path, "--json")
+    assert done.status == 0 and contents(emptied) == {"a": DATA["a"]}
+    assert (f"Leaving out the keys of 1 slot in {other.name}" in str(done.document["warnings"])) is warns
+    assert shoal("restore", emptied.url, other).status == 0
+    assert contents(emptied) == DATA
+
+
 @pytest.mark.parametrize("options", [(), ("--replace",)])
 def test_snapshots_that_disagree_about_a_key_fail_the_restore(emptied, tmp_path, options):
     snapshot = plain_snapshot_with(tmp_path, "b")
