@@ -17,7 +17,7 @@ from shoal.support.lazy_dataclasses import dataclass
 HANDOFFS_FIELD = b"shoal-handoffs"
 """The auxiliary field of a snapshot that holds the handoffs."""
 WITHHELD_HANDOFFS_FIELD = b"shoal-withheld-handoffs"
-"""The field for those that a replica must not adopt from it. `shoal restore` reads both."""
+"""The auxiliary field for the handoffs that a replica must not adopt. Only `shoal restore` reads it."""
 FOREIGN_PEER = "0" * 40
 """The peer of a handoff that comes from Redis or Valkey. No node has this ID, so none is asked about it."""
 
