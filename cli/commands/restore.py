@@ -74,6 +74,7 @@ async def run_restore(
             )
         plan = plan_restore(snapshots, contents, last_wins=options.replace)
         _warn_of_copies(plan, printer)
+        _warn_of_strays(plan, sizes, printer)
         _warn_of_doubted(plan, contents, printer)
         if choice := _choose(source_database, target_database):
             sizes = _only_database(choice.source, sizes, printer)
@@ -290,6 +291,20 @@ def _warn_of_copies(plan: Plan, printer: Printer) -> None:
             printer.warning(
                 f"{part.snapshot.path.name} was saved during a migration of {amount}. "
                 "Their keys are included, but may be outdated or incomplete."
+            )
+
+
+def _warn_of_strays(plan: Plan, sizes: Mapping[Path, Mapping[int, int]], printer: Printer) -> None:
+    """Name the snapshots from which keys are restored although another node owns their slots."""
+    for part in plan.parts:
+        path = part.snapshot.path
+        # Valkey spreads every database over all shards, so a database away from its home slot is normal.
+        home_slots = bits_of(home_slot(index) for index in sizes[path] if index)
+        strays = part.slots & ~part.snapshot.importing & ~home_slots
+        if part.rank is Rank.SHADOWED and strays:
+            printer.warning(
+                f"{path.name} has keys in {count(strays.bit_count(), 'slot')} that another node owns. "
+                "They are included, but may be outdated or incomplete."
             )
 
 

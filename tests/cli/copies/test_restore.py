@@ -143,22 +143,36 @@ def test_the_keys_of_a_migration_are_restored_from_a_file_saved_before_it_ended(
     assert "during a migration of 1 slot" in str(done.document["warnings"])
 
 
+def swap_snapshots(folder: Path) -> Path:
+    """Give each node's file the key of the other's slots. Returns the file that now has "b"."""
+    (owner,) = [path for path in folder.glob("*.rdb") if DATA["b"] in path.read_bytes()]
+    (other,) = set(folder.glob("*.rdb")) - {owner}
+    with_a = other.read_bytes()
+    other.write_bytes(owner.read_bytes())
+    owner.write_bytes(with_a)
+    return other
+
+
+def test_stray_keys_are_restored_with_a_warning(emptied, tmp_path):
+    assert shoal("restore", emptied.url, tmp_path, "--json", "--dry-run").document["warnings"] == []
+    other = swap_snapshots(tmp_path)
+    done = shoal("restore", emptied.url, tmp_path, "--json")
+    assert done.status == 0 and contents(emptied) == DATA
+    assert f"{other.name} has keys in 1 slot that another node owns" in str(done.document["warnings"])
+
+
 @pytest.mark.parametrize(("field", "warns"), [(HANDOFFS_FIELD, False), (WITHHELD_HANDOFFS_FIELD, True)])
 def test_hidden_keys_that_their_owner_may_lack_are_left_out_with_a_warning(emptied, tmp_path, field, warns):
-    (owner,) = [path for path in tmp_path.glob("*.rdb") if DATA["b"] in path.read_bytes()]
-    (other,) = set(tmp_path.glob("*.rdb")) - {owner}
-    # Swap the files, so that each has a key of the other's slots.
-    with_a, with_b = other.read_bytes(), owner.read_bytes()
-    owner.write_bytes(with_a)
-    other.write_bytes(with_b)
+    other = swap_snapshots(tmp_path)
     slots = 1 << key_slot(b"b") | 1 << key_slot(b"f")
     discarding = Handoff("1" * 40, Stage.DISCARDING, slots, "2" * 40, "3" * 40)
     add_header_field(other, field, format_handoffs([discarding]).encode())
     done = shoal("restore", emptied.url, tmp_path, "--json")
     assert done.status == 0 and contents(emptied) == {"a": DATA["a"]}
     assert (f"Leaving out the keys of 1 slot in {other.name}" in str(done.document["warnings"])) is warns
-    assert shoal("restore", emptied.url, other).status == 0
-    assert contents(emptied) == DATA
+    alone = shoal("restore", emptied.url, other, "--json")
+    assert alone.status == 0 and contents(emptied) == DATA
+    assert "Leaving out" not in str(alone.document["warnings"])
 
 
 @pytest.mark.parametrize("options", [(), ("--replace",)])
