@@ -76,8 +76,8 @@ def parse_published_handoffs(fields: Mapping[bytes, bytes]) -> bytes:
 def parse_imports(fields: Mapping[bytes, bytes]) -> list[Handoff]:
     """Return the atomic imports whose keys a file has, although they had not become this shard's.
 
-    Withheld handoffs are left out, because a replica must not adopt them. It may start from the files of a
-    Redis or Valkey replica, which stores its primary's snapshot as it is.
+    Withheld handoffs are left out, because a replica must not adopt them. A node may start from the files of
+    a Redis or Valkey replica, which stores its primary's snapshot as it is.
     """
     try:
         handoffs = parse_handoffs(fields.get(HANDOFFS_FIELD, b"").decode("latin-1"))
