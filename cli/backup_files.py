@@ -34,6 +34,7 @@ class Snapshot(NamedTuple):
     epoch: int = 0
     owned: int = 0
     importing: int = 0
+    migrating: int = 0
 
 
 def snapshot_name(address: Address, node_id: str) -> str:
@@ -132,6 +133,7 @@ def _listed(directory: Path, nodes: Any) -> list[Snapshot]:
             int(node["current_epoch"]),
             ranges_to_bits((_slot(ends[0]), _slot(ends[-1])) for ends in node["slots"]),
             bits_of(map(_slot, node.get("importing") or ())),
+            bits_of(map(_slot, node.get("migrating") or ())),
         )
         for node in nodes
         if not node.get("replicate") and "witness" not in str(node.get("flags")).split(",")

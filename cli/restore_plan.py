@@ -119,6 +119,11 @@ def owned_slots(snapshots: Iterable[Snapshot]) -> int:
     return _union(snapshot.owned for snapshot in snapshots)
 
 
+def migrating_slots(snapshots: Iterable[Snapshot]) -> int:
+    """The slots that their owner was moving key by key, according to nodes.json."""
+    return _union(snapshot.migrating for snapshot in snapshots)
+
+
 def _rank_of(stage: Stage) -> Rank:
     if stage is Stage.ACCEPTED:
         return Rank.SERVED

@@ -23,7 +23,7 @@ from shoal.cli.function_libraries import load_library
 from shoal.cli.migration.key_mover import MigrateOptions
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import CALL_TIMEOUT, Client, Credentials
-from shoal.cli.restore_plan import Contents, Part, Plan, Rank, owned_slots, plan_restore
+from shoal.cli.restore_plan import Contents, Part, Plan, Rank, migrating_slots, owned_slots, plan_restore
 from shoal.cli.search_indexes import IndexCopier, databases_with_definitions, read_definitions
 from shoal.cli.settings.reading import read_libraries, reason_of
 from shoal.cli.snapshot_server import SnapshotServer, open_snapshot_server
@@ -296,11 +296,14 @@ def _warn_of_copies(plan: Plan, printer: Printer) -> None:
 
 def _warn_of_strays(plan: Plan, sizes: Mapping[Path, Mapping[int, int]], printer: Printer) -> None:
     """Name the snapshots from which keys are restored although another node owns their slots."""
+    # A node also marks the slots of stray keys as importing, so only the source's mark shows a migration.
+    migrating = migrating_slots(part.snapshot for part in plan.parts)
     for part in plan.parts:
         path = part.snapshot.path
         # Valkey spreads every database over all shards, so a database away from its home slot is normal.
         home_slots = bits_of(home_slot(index) for index in sizes[path] if index)
-        strays = part.slots & ~part.snapshot.importing & ~home_slots
+        arriving = part.snapshot.importing & migrating
+        strays = part.slots & ~arriving & ~home_slots
         if part.rank is Rank.SHADOWED and strays:
             printer.warning(
                 f"{path.name} has keys in {count(strays.bit_count(), 'slot')} that another node owns. "

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterator
 from pathlib import Path
 from types import SimpleNamespace
@@ -153,12 +154,20 @@ def swap_snapshots(folder: Path) -> Path:
     return other
 
 
-def test_stray_keys_are_restored_with_a_warning(emptied, tmp_path):
+@pytest.mark.parametrize("marks", [(), ("importing",), ("importing", "migrating")])
+def test_keys_of_another_nodes_slot_cause_a_warning_unless_it_was_migrating(emptied, tmp_path, marks):
     assert shoal("restore", emptied.url, tmp_path, "--json", "--dry-run").document["warnings"] == []
     other = swap_snapshots(tmp_path)
+    nodes = json.loads((tmp_path / "nodes.json").read_text())
+    for node in nodes:
+        mark = "importing" if node["name"] in other.name else "migrating"
+        if mark in marks:
+            node[mark] = {str(key_slot(b"b")): "1" * 40}
+    (tmp_path / "nodes.json").write_text(json.dumps(nodes))
     done = shoal("restore", emptied.url, tmp_path, "--json")
     assert done.status == 0 and contents(emptied) == DATA
-    assert f"{other.name} has keys in 1 slot that another node owns" in str(done.document["warnings"])
+    warns = f"{other.name} has keys in 1 slot that another node owns" in str(done.document["warnings"])
+    assert warns is ("migrating" not in marks)
 
 
 @pytest.mark.parametrize(("field", "warns"), [(HANDOFFS_FIELD, False), (WITHHELD_HANDOFFS_FIELD, True)])
