@@ -65,7 +65,9 @@ class Provider(Operator):
         staying = [
             node for node in world.nodes if node not in world.faults.kept_down and not node.view.is_leaving
         ]
-        for _ in range(count - len(staying)):
+        # A spare that stays out and asks for an empty folder can serve no shard.
+        locked_out = [node for node in self._responsive() if self._has_lost_its_membership(node)]
+        for _ in range(count - len(set(staying) - set(locked_out))):
             world.add_machine().start()
 
     def _movable_primaries(self) -> list[Node]:
