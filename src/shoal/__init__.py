@@ -8,7 +8,7 @@ are the reference. They load on first use, because every node and every run of p
 (PYTEST_DONT_REWRITE)
 """
 
-__version__ = "0.7.0"
+__version__ = "0.8.0"
 __all__ = ["Cluster", "Error", "Node", "Server", "SingleShard", "__version__"]
 
 TYPE_CHECKING = False  # type checkers know this name, and importing `typing` takes milliseconds
