@@ -1,6 +1,7 @@
 """The entry point of `shoal`.
 
-The exit status is 0 for success, 1 for a reported problem, 2 for a usage error and 130 for an interrupt.
+The exit status is 0 for a complete and right result, 1 for a reported problem, 2 for a usage error
+and 130 for an interrupt.
 """
 
 from __future__ import annotations

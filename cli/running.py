@@ -29,7 +29,7 @@ def run(arguments: Sequence[str]) -> int:
     as_redis_cli = arguments[0] == "cli"  # with --cluster
     printer = Printer(as_json=getattr(options, "json", False), as_redis_cli=as_redis_cli, passwords=passwords)
     try:
-        return declaration.run(options, printer)
+        return declaration.run(options, printer) or printer.exit_status
     except (CliError, OSError, BaseExceptionGroup) as problem:
         cause = _find_cause(problem)
         if isinstance(cause, ConnectionLostError) and getattr(options, "seeds", None):

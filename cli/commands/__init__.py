@@ -7,6 +7,6 @@
 - Watching: dashboard, top, events, why.
 - Data: import_keys, compare, backup, restore, check_rdb, check_aof.
 
-Each has a `run_*` function that returns the exit status. Start with info.py, a short and typical one.
+Each has a `run_*` function, whose errors decide the exit status. Start with info.py, a typical one.
 Commands may import the other packages of `shoal.cli`. Only scale.py runs other commands.
 """

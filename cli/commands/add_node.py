@@ -62,7 +62,7 @@ async def run_add_node(
     primary_id: str | None,
     start_in: Path | None = None,
     own_settings: bool = False,
-) -> int:
+) -> None:
     """Add the node as a replica, a witness or a primary without slots. `start_in` is a local cluster."""
     passwords: list[str | None] = [None]
     if start_in is not None:
@@ -120,7 +120,6 @@ async def run_add_node(
         _journal(node).delete()
         printer.ok("New node added correctly.")
         printer.document({"nodes": describe_nodes(cluster.view)})
-    return 0
 
 
 async def _copy_settings(

@@ -46,15 +46,16 @@ _STANDALONE_ID = "standalone"
 
 async def run_backup(
     seed: Address, credentials: Credentials, printer: Printer, *, directory: Path, replace: bool, pauses: bool
-) -> int:
-    """Write the snapshots and nodes.json. Returns 1 if a primary's data is missing."""
+) -> None:
+    """Write the snapshots and nodes.json. Fails if a primary's data is missing."""
     if holds_backup(directory) and not replace:
         raise CliError(
             f"{directory} holds a backup; load it with shoal restore, name another folder, or add --replace"
         )
     rename_pending(directory)  # of an interrupted run, whose staged files this one would overwrite
     if await find_standalone(seed, credentials):
-        return await _back_up_standalone(seed, credentials, printer, directory)
+        await _back_up_standalone(seed, credentials, printer, directory)
+        return
     backup = Backup(seed, credentials, printer, directory, pauses=pauses)
     files = await backup.run()
     view = backup.view
@@ -78,12 +79,11 @@ async def run_backup(
         printer.ok(f"Backup created into: {directory}")
     is_one_moment = backup.is_one_moment and not missing
     printer.document({"directory": str(directory), "files": files, "one_moment": is_one_moment})
-    return 1 if missing else 0
 
 
 async def _back_up_standalone(
     address: Address, credentials: Credentials, printer: Printer, directory: Path
-) -> int:
+) -> None:
     """Back up a standalone server.
 
     One snapshot has all databases. nodes.json lists it as the only shard, even if a replica gave it.
@@ -97,7 +97,6 @@ async def _back_up_standalone(
     _warn_of_outdated(directory, [name], printer)
     printer.ok(f"Backup created into: {directory}")
     printer.document({"directory": str(directory), "files": {name: size}, "one_moment": True})
-    return 0
 
 
 def _warn_of_outdated(directory: Path, names: Collection[str], printer: Printer) -> None:

@@ -28,8 +28,8 @@ async def run_call(
     database: int,
     only_primaries: bool,
     only_replicas: bool,
-) -> int:
-    """Run the command on the selected nodes. Returns 1 if it fails on any, or misses a shard's keys."""
+) -> None:
+    """Run the command on the selected nodes. Fails if any refuses it, or it misses a shard's keys."""
     covers_all_keys = command[0].upper() in _COVER_ALL_KEYS
     async with open_any(seed, credentials, with_replicas=not only_primaries) as cluster:
         view = cluster.view
@@ -77,7 +77,6 @@ async def run_call(
             str(node.address): reply_as_json(reply) for node, reply in zip(nodes, replies, strict=True)
         }
         printer.document({"replies": answers})
-    return 1 if printer.errors else 0
 
 
 def _report(replies: Sequence[tuple[LiveNode, Reply]], printer: Printer) -> None:
@@ -89,7 +88,7 @@ def _report(replies: Sequence[tuple[LiveNode, Reply]], printer: Printer) -> None
             if reply.code == "READONLY" and node.entry.primary_id in succeeded:
                 lines = ["(replicated from its primary)"]
             else:
-                printer.errors.append(f"{node.address}: {reply}")
+                printer.fail(f"{node.address}: {reply}")
         for number, line in enumerate(lines):
             printer.line(f"{node.address}: {line}" if number == 0 else line)
 

@@ -59,8 +59,8 @@ async def run_check(
     *,
     search_multiple_owners: bool,
     strict: bool = False,
-) -> int:
-    """Print the health report. Returns 0 if the cluster is sound, which it can be while a node is down.
+) -> None:
+    """Print the health report. Succeeds if the cluster is sound, which it can be while a node is down.
 
     With `strict`, all nodes must also answer, serve, replicate and have the same settings.
     """
@@ -103,6 +103,8 @@ async def run_check(
     has_durable_problem = not all(each.is_warning for each in durable)
     has_stuck_migration = any(each.command for each in migrations)
     sound = are_slots_sound and not (outages or has_durable_problem or has_stuck_migration)
+    if not (sound or printer.errors):
+        printer.fail("Not every slot is closed, and has all its keys on one owner.")
     printer.document(
         {
             "sound": sound,
@@ -116,8 +118,6 @@ async def run_check(
             "nodes": describe_nodes(view),
         }
     )
-    fails_strict = strict and (absences or reasons or differences)
-    return 0 if sound and not fails_strict else 1
 
 
 async def _read_facts(cluster: Cluster, with_key_counts: bool) -> _Facts:

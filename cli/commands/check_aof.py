@@ -19,8 +19,8 @@ from shoal.cli.file_checks import (
 from shoal.cli.tasks import run_file_io
 
 
-async def run_check_aof(path: Path, printer: Printer, *, fix: bool, yes: bool) -> int:
-    """Check one file, or all files in a manifest. Returns 1 if damage remains.
+async def run_check_aof(path: Path, printer: Printer, *, fix: bool, yes: bool) -> None:
+    """Check one file, or all files in a manifest. Fails if damage remains.
 
     Only the last file may be truncated, because only that one was being written during a crash. Truncating an
     earlier file would apply the later files to a dataset that never existed.
@@ -47,7 +47,6 @@ async def run_check_aof(path: Path, printer: Printer, *, fix: bool, yes: bool) -
     if damaged is None:
         printer.ok("All AOF files and manifest are valid" if is_manifest else "The file is valid")
     printer.document({"file": str(path), "files": [_describe_aof(report) for report in reports]})
-    return 0 if damaged is None else 1
 
 
 def _refuse_other_file(path: Path, report: AofReport) -> None:

@@ -10,8 +10,8 @@ from shoal.cli.file_checks import SnapshotReport, check_snapshot, describe_snaps
 from shoal.cli.tasks import run_file_io
 
 
-async def run_check_rdb(path: Path, printer: Printer) -> int:
-    """Print a summary of the snapshot. Returns 1 if it cannot be loaded."""
+async def run_check_rdb(path: Path, printer: Printer) -> None:
+    """Print a summary of the snapshot. Fails if it cannot be loaded."""
     printer.line(f"[offset 0] Checking RDB file {path}")
     report = await run_file_io(path, lambda: check_snapshot(path, unix_ms()))
     _print_report(report, printer)
@@ -20,7 +20,6 @@ async def run_check_rdb(path: Path, printer: Printer) -> int:
     else:
         printer.ok(f"[offset {report.offset}] The snapshot is whole.")
     printer.document({"file": str(path), **describe_snapshot(report)})
-    return 1 if report.error else 0
 
 
 def _print_report(report: SnapshotReport, printer: Printer) -> None:

@@ -71,7 +71,7 @@ async def run_create(
     yes: bool,
     if_needed: bool,
     single_shard: bool = False,
-) -> int:
+) -> None:
     """Create the cluster, or finish what an interrupted run has begun.
 
     With `if_needed`, wait for nodes that are starting, and accept a cluster that exists if it serves.
@@ -91,7 +91,7 @@ async def run_create(
             shards = await _plan({address: links[address] for address in addresses}, per_primary, printer)
             if not confirm(printer, "Can I set the above configuration?", assume_yes=yes):
                 printer.document({"nodes": []})
-                return 1
+                return
             started = time.monotonic()
             printer.step(f"Assigning slots and joining {count(len(addresses), 'node')}...")
             await form_cluster(links, shards, Progress(printer))
@@ -107,7 +107,12 @@ async def run_create(
         for reason in reasons:
             report(f"The cluster is not ready, and made no progress for {READY_TIMEOUT:g} seconds: {reason}")
         health = check_slots(cluster.view)
-        print_check(cluster.view, health, printer)
+        if is_accepted and not health.agreed_and_covered:  # as for a moment after each failover
+            printer.warning(f"The nodes do not agree about the slots yet. See shoal check {members[0]}")
+        else:
+            print_check(cluster.view, health, printer)
+        if not (is_accepted or (health.sound and is_ready) or printer.errors):
+            printer.error(f"The cluster is not ready. See shoal why cluster {members[0]}")
         if printer.is_brief and health.sound and is_ready:
             printer.ok(f"The cluster serves, with {count(len(cluster.view.nodes), 'node')}.")
         await _warn_of_risks(cluster, printer, has_lost_nodes=bool(existing and existing.replacements))
@@ -121,7 +126,6 @@ async def run_create(
         printer.document(
             {"seconds": round(seconds, 3), **describe_health(health), "nodes": describe_nodes(cluster.view)}
         )
-        return 0 if is_accepted or (health.sound and is_ready) else 1
 
 
 async def _warn_of_risks(cluster: Cluster, printer: Printer, *, has_lost_nodes: bool) -> None:
@@ -249,8 +253,7 @@ async def replace_lost_node(
         await run_del_node(
             seed, credentials, quiet, MigrateOptions(), node_id=lost_id, dry_run=False, yes=False
         )
-    for warning in dict.fromkeys(quiet.warnings):
-        printer.warning(warning)
+    printer.repeat_problems(quiet)
     printer.warning(f"{address} came back empty, and has replaced node {lost_id}.")
 
 

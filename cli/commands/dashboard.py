@@ -27,7 +27,7 @@ async def run_dashboard(
     listen: Address,
     names: Sequence[str],
     title: str,
-) -> int:
+) -> None:
     """Serve the dashboard until the command is interrupted."""
     with _listen(listen) as listener:
         ip, port, *_ = listener.getsockname()

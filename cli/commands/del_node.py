@@ -54,7 +54,7 @@ async def run_del_node(
     yes: bool,
     force: bool = False,
     deletes_files: bool = False,
-) -> int:
+) -> None:
     """Drain the node, reassign its replicas, make all other nodes forget it, and reset it.
 
     If an earlier run was interrupted, this one takes the remaining steps. `deletes_files` says that the
@@ -77,7 +77,8 @@ async def run_del_node(
         if not isinstance(node, AlreadyReset):
             await warn_of_plan(cluster, _planned_result(cluster.view, node.entry.id, moves), printer)
         if dry_run:
-            return report_dry_run(moves, printer)
+            report_dry_run(moves, printer)
+            return
         drained: dict[str, Json] = {}
         if moves and not (yes or sys.stdin.isatty()):
             printer.line("Add --yes to move these slots.")
@@ -85,7 +86,7 @@ async def run_del_node(
             drained = await move_slots(cluster, moves, printer, options)
         if isinstance(node, Unreachable):
             await _forget_unreachable(cluster, node, printer)
-            return 0
+            return
         if isinstance(node, AlreadyReset):
             await _forget(cluster, node.id, printer)
         else:
@@ -93,7 +94,6 @@ async def run_del_node(
         _journal(node.id).delete()
         printer.ok(f"Removed node {node.address}.")
         printer.document({"removed": node.id, **drained})
-    return 0
 
 
 async def _find_node(cluster: Cluster, text: str) -> LiveNode | Unreachable | AlreadyReset:

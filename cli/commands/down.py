@@ -15,10 +15,11 @@ from shoal.cli.local.state import add_to_index, locked, require_state
 from shoal.cli.local.unsaved import require_aofs_in_use
 
 
-async def run_down(server: LocalServer, printer: Printer, *, port: int | None, delete: bool) -> int:
+async def run_down(server: LocalServer, printer: Printer, *, port: int | None, delete: bool) -> None:
     """Stop the recorded nodes: SIGTERM to all, SIGKILL to those that hang."""
     if server.is_lost:
-        return await _stop_lost(server, printer, delete=delete)
+        await _stop_lost(server, printer, delete=delete)
+        return
     directory = server.directory
     with locked(directory):
         finish_port_change(directory)
@@ -46,10 +47,9 @@ async def run_down(server: LocalServer, printer: Printer, *, port: int | None, d
     for folder in kept:
         printer.warning(f"Kept {folder}, which holds files that shoal up did not make.")
     printer.document({"stopped": [process.pid for process in alive], "directory": str(directory)})
-    return 0
 
 
-async def _stop_lost(server: LocalServer, printer: Printer, *, delete: bool) -> int:
+async def _stop_lost(server: LocalServer, printer: Printer, *, delete: bool) -> None:
     """Kill nodes whose folder is gone, but only with --delete.
 
     These nodes have the only copy of their data. No file is deleted, because no cluster.json lists them.
@@ -62,4 +62,3 @@ async def _stop_lost(server: LocalServer, printer: Printer, *, delete: bool) -> 
     take_inventory()
     printer.ok(f"Stopped {server.name} ({pids}), whose folder was gone.")
     printer.document({"stopped": [process.pid for process in alive], "directory": str(server.directory)})
-    return 0

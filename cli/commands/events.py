@@ -18,7 +18,7 @@ from shoal.cli.observe.wording import describe_event, listing
 
 async def run_events(
     seed: Address, credentials: Credentials, printer: Printer, *, last: int, follow: bool
-) -> int:
+) -> None:
     async with watching(seed, credentials) as observer:
         events = observer.timeline.events
         first = max(len(events) - last, 0)
@@ -30,7 +30,6 @@ async def run_events(
     for row in rows:
         printer.line(str(row))
     printer.document({"events": [asdict(row) for row in rows]})
-    return 0
 
 
 async def _follow(observer: Observer, printer: Printer, skipped: list[Event]) -> None:

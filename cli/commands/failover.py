@@ -46,8 +46,8 @@ async def run_failover(
     mode: Mode,
     timeout: float,
     dry_run: bool,
-) -> int:
-    """Promote `node`, or the best of its replicas. Returns 0 once that serves as the primary."""
+) -> None:
+    """Promote `node`, or the best of its replicas. Succeeds once that serves as the primary."""
     async with open_cluster(seed, credentials) as cluster:
         named = cluster.view.find_member(node)
         journal = Journal("failover", known_ids(cluster.view.nodes[0]), named.entry.id)
@@ -81,7 +81,6 @@ async def run_failover(
                 "nodes": describe_nodes(cluster.view),
             }
         )
-    return 1 if printer.errors else 0
 
 
 async def _find_promoted(

@@ -69,8 +69,8 @@ async def run_fix(
     discard_strays: bool = False,
     dry_run: bool,
     yes: bool,
-) -> int:
-    """Give every slot one agreed owner that holds all its keys. Returns 0 if all shards then serve.
+) -> None:
+    """Give every slot one agreed owner that holds all its keys. Succeeds if all shards then serve.
 
     First let the nodes resolve what they can. A primary that was failed over returns with its old slots, and
     becomes a replica once it learns of its successor. Treating it as a second owner would merge its stale
@@ -84,7 +84,7 @@ async def run_fix(
         if recovers:
             if not confirm(printer, "Go on without the absent nodes?", assume_yes=yes):
                 printer.document(_document(cluster.view, check_slots(cluster.view), [], 0))
-                return 1
+                return
             await lost_nodes.apply_recovery(cluster, recovery)
         await _wait_until_stable(cluster, printer, options)
         diagnose = partial(_diagnose, cluster, first_view, printer, search_multiple_owners, discard_strays)
@@ -92,17 +92,18 @@ async def run_fix(
         mistaken = mistaken_views(cluster.view)
         if repairs and lost_nodes.absent_owners(cluster.view) and not with_unreachable:
             _refuse_with_unreachable(cluster.view, printer, repairs)
-            return 1
+            return
         recovered = recovery.slots if dry_run else 0
         repairs = [repair for repair in repairs if not recovered >> repair.slot & 1]
         await lost_nodes.refuse_to_drop_keys(cluster, repairs)
         _show_plan(cluster.view, repairs, mistaken, printer)
         warning = await _warn_of_strays(cluster, repairs, printer, search_multiple_owners)
         if dry_run or not (repairs or mistaken):
-            return await _report_without_repair(cluster, repairs, printer, has_recovered=recovers)
+            await _report_without_repair(cluster, repairs, printer, has_recovered=recovers)
+            return
         if _must_ask(repairs) and not confirm(printer, "Fix these problems as planned?", assume_yes=yes):
             printer.document(_document(cluster.view, check_slots(cluster.view), repairs, 0))
-            return 1
+            return
         left = repairs
         keys_moved = 0
         conflicts: list[Conflict] = []
@@ -126,8 +127,9 @@ async def run_fix(
         _report_left_open(cluster.view, [] if with_unreachable else left, printer)
         outages = await _check_service(cluster, printer, has_acted=True)
         health = check_slots(cluster.view)
+        if (left or not (health.sound and agreed)) and not printer.errors:
+            printer.error(f"The repair is not complete. See shoal check {cluster.seed}")
         printer.document(_document(cluster.view, health, repairs, keys_moved, conflicts, outages))
-    return 0 if health.sound and agreed and not (left or failures or outages) else 1
 
 
 async def _refuse_reset_seed(cluster: Cluster, printer: Printer) -> None:
@@ -153,15 +155,15 @@ async def _open_for_repair(seed: Address, credentials: Credentials) -> AsyncIter
 
 async def _report_without_repair(
     cluster: Cluster, repairs: Sequence[Repair], printer: Printer, *, has_recovered: bool
-) -> int:
-    """End a dry run, or one that found no slot to repair. Returns the exit status."""
+) -> None:
+    """End a dry run, or one that found no slot to repair."""
     outages = await _check_service(cluster, printer, has_acted=has_recovered)
     health = check_slots(cluster.view)
+    if (repairs or not health.sound) and not printer.errors:
+        printer.fail("The slots need a repair.")
     printer.document(_document(cluster.view, health, repairs, 0, outages=outages))
-    is_sound = health.sound and not (repairs or outages)
-    if is_sound and printer.is_brief:
+    if printer.is_brief and not printer.errors:
         printer.ok("The cluster serves again." if has_recovered else "Nothing to repair.")
-    return 0 if is_sound else 1
 
 
 async def _check_service(cluster: Cluster, printer: Printer, *, has_acted: bool) -> list[Json]:

@@ -12,14 +12,13 @@ from shoal.cli.topology.standalone import StandaloneNode, find_standalone
 from shoal.cli.topology.views import Topology
 
 
-async def run_info(seed: Address, credentials: Credentials, printer: Printer) -> int:
-    """Print the summary. Returns 1 if a node is unreachable or lacks its data, or a slot is uncovered."""
+async def run_info(seed: Address, credentials: Credentials, printer: Printer) -> None:
+    """Print the summary. Fails if a node is unreachable or lacks its data, or a slot is uncovered."""
     if node := await find_standalone(seed, credentials):
         _report_standalone(node, printer)
     else:
         async with open_cluster(seed, credentials) as cluster:
             _report_cluster(cluster.view, printer)
-    return 1 if printer.errors else 0
 
 
 def _report_cluster(view: Topology, printer: Printer) -> None:

@@ -32,7 +32,7 @@ async def run_on_node(
     printer: Printer,
     *,
     database: int | None,
-) -> int:
+) -> None:
     """Perform one of the five actions, and return when it has taken effect."""
     with locked(directory):
         cluster = require_state(directory)
@@ -59,7 +59,6 @@ async def run_on_node(
             await _set_paused(process, address, is_paused=action == "pause")
     printer.ok(done)
     printer.document({"address": str(address), "pid": process.pid})
-    return 0
 
 
 async def _find_node(cluster: LocalCluster, node: Address) -> int:

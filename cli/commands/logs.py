@@ -18,7 +18,7 @@ from shoal.cli.local.state import load_state, require_state
 _POLL_SECONDS = 0.2
 
 
-async def run_logs(directory: Path, printer: Printer, *, port: int | None, count: int, follow: bool) -> int:
+async def run_logs(directory: Path, printer: Printer, *, port: int | None, count: int, follow: bool) -> None:
     """Print the last lines of one node, or of all. Following ends when the cluster is deleted."""
     cluster = require_state(directory)
     if port == url_port(cluster, cluster.directives):  # all nodes share that port
@@ -43,7 +43,6 @@ async def run_logs(directory: Path, printer: Printer, *, port: int | None, count
             files |= {new: files_of(directory, current, new) for new in current.ports if new not in files}
         _print(read(None), printer, with_ports=with_ports)
         await trio.sleep(_POLL_SECONDS)
-    return 0
 
 
 def _print(entries: Iterable[LogLine], printer: Printer, *, with_ports: bool) -> None:

@@ -12,7 +12,7 @@ from shoal.cli.local.membership import read_membership
 from shoal.cli.local.selection import select
 
 
-async def run_ls(printer: Printer) -> int:
+async def run_ls(printer: Printer) -> None:
     selection = select()
     servers = selection.inventory.servers
     urls = [url_of(server.directory, server.cluster, for_terminal=printer.is_terminal) for server in servers]
@@ -43,7 +43,6 @@ async def run_ls(printer: Printer) -> int:
     for problem in selection.inventory.unreadable.values():
         printer.warning(str(problem))
     printer.document({"servers": [_describe(each, is_default=each is selection.server) for each in servers]})
-    return 0
 
 
 def _state_of(server: LocalServer) -> str:

@@ -14,7 +14,7 @@ from shoal.cli.local.journal import Journal
 from shoal.cli.migration.capacity import require_durable_replicas, warn_if_too_large
 from shoal.cli.migration.key_mover import MigrateOptions
 from shoal.cli.migration.plan_display import show_moves
-from shoal.cli.migration.plan_runner import report_dry_run, run_plan
+from shoal.cli.migration.plan_runner import move_slots, report_dry_run
 from shoal.cli.migration.preparation import (
     RESUMING,
     require_movable,
@@ -48,7 +48,7 @@ async def run_rebalance(
     by: str,
     simulate: bool,
     yes: bool = False,
-) -> int:
+) -> None:
     """Move the fewest slots that give every primary its share of the slots, keys or bytes.
 
     Like redis-cli, it does not ask, even on a terminal: a script that is started there has one too.
@@ -75,7 +75,7 @@ async def run_rebalance(
                 journal.delete()
             _report_balanced(threshold, printer)
             printer.document({"moved_slots": 0, "moved_keys": 0, "moves": []})
-            return 0
+            return
         await show_moves(cluster, moves, printer)
         warn_of_emptied_primaries(view, moves, printer)
         ends_single_shard = check_may_split(view, printer)
@@ -83,15 +83,15 @@ async def run_rebalance(
         await warn_if_too_large(cluster, moves, printer)
         await warn_of_plan(cluster, with_moves(view, moves), printer)
         if simulate:
-            return report_dry_run(moves, printer)
+            report_dry_run(moves, printer)
+            return
         if ends_single_shard and not confirm(printer, "Split this shard?", assume_yes=yes):
             printer.document({"moved_slots": 0, "moved_keys": 0, "moves": []})
-            return 1
+            return
         journal.save(encode_plan(view, moves))
         with journal.kept_alive():
-            status = await run_plan(cluster, moves, printer, options)
+            printer.document(await move_slots(cluster, moves, printer, options))
         journal.delete()
-        return status
 
 
 async def _plan(

@@ -15,7 +15,7 @@ from shoal.cli.local.journal import Journal
 from shoal.cli.migration.capacity import require_durable_replicas, warn_if_too_large
 from shoal.cli.migration.key_mover import MigrateOptions
 from shoal.cli.migration.plan_display import show_moves
-from shoal.cli.migration.plan_runner import report_dry_run, run_plan
+from shoal.cli.migration.plan_runner import move_slots, report_dry_run
 from shoal.cli.migration.preparation import (
     RESUMING,
     require_movable,
@@ -59,7 +59,7 @@ async def run_reshard(
     databases: Sequence[int] = (),
     dry_run: bool,
     yes: bool,
-) -> int:
+) -> None:
     """Move `count` slots, those in `ranges`, or those that take `databases` along, to one node."""
     async with open_cluster(seed, credentials) as cluster:
         open_slots = await require_movable(cluster, printer)
@@ -94,22 +94,22 @@ async def run_reshard(
                 journal.delete()
             printer.ok("Nothing to move: the target has these slots already.")
             printer.document({"moved_slots": 0, "moved_keys": 0, "moves": []})
-            return 0
+            return
         check_may_split(view, printer)
         await require_durable_replicas(cluster, moves, printer, dry_run=dry_run)
         await warn_if_too_large(cluster, moves, printer)
         await warn_of_plan(cluster, with_moves(view, moves), printer)
         if dry_run:
-            return report_dry_run(moves, printer)
+            report_dry_run(moves, printer)
+            return
         if not confirm(printer, _question("--yes", printer), assume_yes=yes):
             printer.document({"moved_slots": 0, "moved_keys": 0, "moves": []})
-            return 1
+            return
         if not ranges:  # named slots need no journal
             journal.save(encode_plan(view, moves))
         with journal.kept_alive():
-            status = await run_plan(cluster, moves, printer, options)
+            printer.document(await move_slots(cluster, moves, printer, options))
         journal.delete()
-        return status
 
 
 def _find_sources(view: Topology, text: str, destination: LiveNode) -> list[LiveNode]:

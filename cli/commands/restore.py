@@ -60,8 +60,8 @@ async def run_restore(
     dry_run: bool,
     yes: bool,
     force: bool,
-) -> int:
-    """Restore the keys, function libraries and search indexes. Returns 1 if any of them was left out."""
+) -> None:
+    """Restore the keys, function libraries and search indexes. Fails if any of them was left out."""
     snapshots = find_snapshots(source)
     _warn_of_gaps(source, snapshots, printer)
     async with AsyncExitStack() as stack:
@@ -82,7 +82,7 @@ async def run_restore(
         asks = options.replace and not (dry_run or yes) and sys.stdin.isatty()
         if asks and not confirm(printer, f"Overwrite the keys of {seed} with {source}?", assume_yes=False):
             printer.document({})
-            return 1
+            return
         cluster = await stack.enter_async_context(open_target(seed, credentials, options.timeout_ms))
         _require_writable(cluster, printer)
         used = {
@@ -113,7 +113,6 @@ async def run_restore(
     _report_disputed(keys.disputed, printer, knows_owners=bool(owned_slots(snapshots)))
     _warn_of_revived(keys.revived, printer)
     _summarize(restorer, counts, kept, printer, dry_run=dry_run, replace=options.replace)
-    return 1 if printer.errors else 0
 
 
 def _warn_of_gaps(source: Path, snapshots: Sequence[Snapshot], printer: Printer) -> None:

@@ -58,8 +58,7 @@ async def restore_shard(
         await run_del_node(
             seed, credentials, quiet, MigrateOptions(), node_id=former_ids[node.id], dry_run=False, yes=False
         )
-    for warning in dict.fromkeys(quiet.warnings):
-        printer.warning(warning)
+    printer.repeat_problems(quiet)
     printer.warning(f"The shard of {names} came back empty, and has {count(slots, 'slot')} again.")
     if slots < share * (1 - _TOLERANCE):
         rebalance = shell_command("rebalance", seed, "--use-empty-primaries")

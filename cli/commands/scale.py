@@ -76,7 +76,7 @@ async def run_scale(
     primaries: int | None,
     replicas: int | None,
     yes: bool,
-) -> int:
+) -> None:
     """Give the cluster this shape. Slots move only if `primaries` is given."""
     with locked(directory):
         local = require_state(directory)
@@ -94,7 +94,7 @@ async def run_scale(
         ends_single_shard = wanted > 1 and check_may_split(view, printer)
         if ends_single_shard and not confirm(printer, "Split this shard?", assume_yes=yes):
             printer.document({})
-            return 1
+            return
         try:
             await scaler.finish_moves()
             await scaler.grow(wanted, replicas)
@@ -109,7 +109,6 @@ async def run_scale(
         save_state(directory, local)
         await scaler.set_voters()
         _report(local, await scaler.read_when_ready(), printer)
-    return 0
 
 
 def _require_scalable(directory: Path, local: LocalCluster) -> None:
@@ -259,9 +258,7 @@ class Scaler:
                 primary_id=primary.id if primary else None,
                 start_in=self.directory,
             )
-        for text in quiet.warnings:
-            if text not in self.printer.warnings:
-                self.printer.warning(text)
+        self.printer.repeat_problems(quiet)
 
     async def _remove(self, node: LiveNode) -> None:
         self.printer.step(f"Removing {node.address}")

@@ -17,8 +17,8 @@ _SHORTEST_MS = 100
 
 async def run_set_timeout(
     seed: Address, credentials: Credentials, printer: Printer, *, milliseconds: int
-) -> int:
-    """Run CONFIG SET and CONFIG REWRITE on all nodes. Returns 1 if any node fails.
+) -> None:
+    """Run CONFIG SET and CONFIG REWRITE on all nodes. Each node must succeed.
 
     A node without a configuration file has not failed, because it has nothing to rewrite.
     """
@@ -50,7 +50,7 @@ async def run_set_timeout(
             if failure is None:
                 printer.line(f"*** New timeout set for {node.address}")
             else:
-                printer.errors.append(f"{node.address}: {failure}")
+                printer.fail(f"{node.address}: {failure}")
                 printer.line(f"ERR setting node-timeout for {node.address}: {failure}")
         if names := ", ".join(str(node.address) for node in view.nodes if node.id in unsaved):
             printer.warning(
@@ -58,8 +58,7 @@ async def run_set_timeout(
                 f"To keep it, start them with --cluster-node-timeout {milliseconds}."
             )
         for lost in view.unreachable:
-            printer.warning(f"Node {lost} did not answer: {explain_absence(view, lost)}")
-        failed = len(printer.errors)
+            printer.error(f"Node {lost} did not answer: {explain_absence(view, lost)}")
+        failed = sum(failure is not None for failure in outcomes)
         printer.step(f"New node timeout set. {len(view.nodes) - failed} OK, {failed} ERR.")
         printer.document({"set": len(view.nodes) - failed, "failed": failed})
-    return 1 if failed or view.unreachable else 0

@@ -25,7 +25,7 @@ from shoal.cli.tasks import first_of
 _REPORT_WIDTH = 120
 
 
-async def run_top(seed: Address, credentials: Credentials, printer: Printer) -> int:
+async def run_top(seed: Address, credentials: Credentials, printer: Printer) -> None:
     """Show the live view. Without a terminal, and on Windows, print it once."""
     async with watching(seed, credentials, with_traffic=True) as observer:
         monitor = Monitor(observer)
@@ -35,7 +35,6 @@ async def run_top(seed: Address, credentials: Credentials, printer: Printer) -> 
             await _interact(monitor, console)
         else:
             await _report(monitor, printer)
-    return 0
 
 
 async def _report(monitor: Monitor, printer: Printer) -> None:

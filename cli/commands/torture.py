@@ -100,8 +100,8 @@ def read_settings(options: Namespace) -> Settings:
     return settings
 
 
-async def run_torture(options: Namespace, printer: Printer) -> int:
-    """Run all rounds. Returns 1 if any of them failed."""
+async def run_torture(options: Namespace, printer: Printer) -> None:
+    """Run all rounds. Fails if any of them failed."""
     settings = read_settings(options)
     first = random.randrange(10**6) if options.seed is None else options.seed
     seeds = range(first, first + options.rounds)
@@ -113,7 +113,6 @@ async def run_torture(options: Namespace, printer: Printer) -> int:
             raise KeyboardInterrupt
 
         await first_of(lambda: _run_rounds(settings, seeds, options.logs, printer), interrupt)
-    return 1 if printer.errors else 0
 
 
 async def _run_rounds(settings: Settings, seeds: range, logs: str | None, printer: Printer) -> None:

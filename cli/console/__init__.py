@@ -1,6 +1,6 @@
 """The tool's interface to the user.
 
-- output.py: report lines, tables, JSON and confirmation. Start here.
+- output.py: report lines, tables, JSON, the exit status, confirmation and refusal. Start here.
 - terminal.py: the standard streams and the password prompt.
 - wording.py: plurals.
 - command_parser.py, argument_values.py, address_spellings.py, usage.py: argparse support for

@@ -48,7 +48,8 @@ def text_of(data: bytes) -> str:
 class Printer:
     """Prints a command's report as lines or as one JSON document.
 
-    JSON mode drops the lines, but lists warnings and errors in the document.
+    JSON mode drops the lines, but lists warnings and errors in the document. The errors also decide the
+    command's exit status.
     """
 
     def __init__(
@@ -64,6 +65,7 @@ class Printer:
         self.out = out or sys.stdout
         self.errors: list[str] = []
         self.warnings: list[str] = []
+        self.accepted_losses: list[str] = []
         self.is_terminal = self.out.isatty()
         self.mimics_redis_cli = as_redis_cli or not self.is_terminal
         """Whether lines that redis-cli also prints must have its exact words, which scripts search for."""
@@ -73,6 +75,10 @@ class Printer:
     def is_brief(self) -> bool:
         """Whether a person reads the lines. They are then few, and name nodes by address instead of ID."""
         return not (self.as_json or self.mimics_redis_cli)
+
+    @property
+    def exit_status(self) -> int:
+        return 1 if self.errors else 0
 
     def line(self, text: str = "", color: str = "") -> None:
         if self.as_json:
@@ -94,6 +100,7 @@ class Printer:
         self.line(f"[OK] {text}", _GREEN)
 
     def warning(self, text: str) -> None:
+        """Point out a risk or a surprise. Missing, stale, revived or evicted data is a `loss` instead."""
         self.warnings.append(text)
         self.line(f"[WARNING] {text}", _YELLOW)
 
@@ -101,18 +108,39 @@ class Printer:
         self.errors.append(text)
         self.line(f"[ERR] {text}", _RED)
 
+    def fail(self, reason: str) -> None:
+        """Make the command fail without a line, because its report has shown the problem already."""
+        self.errors.append(reason)
+
+    def loss(self, text: str, *, is_accepted: bool) -> None:
+        """Report missing, stale, revived or evicted data. It is an error unless an option has accepted it."""
+        if is_accepted:
+            self.accepted_losses.append(text)
+            self.line(f"[ACCEPTED] {text}", _YELLOW)
+        else:
+            self.error(text)
+
+    def repeat_problems(self, step: Printer) -> None:
+        """Print the new warnings, losses and errors of a step whose own report is hidden."""
+        for text in step.warnings:
+            if text not in self.warnings:
+                self.warning(text)
+        for text in step.accepted_losses:
+            self.loss(text, is_accepted=True)
+        for text in step.errors:
+            self.error(text)
+
     def failure(self, failure: CliError) -> None:
         """Print why a command has failed on standard error, and as a document in JSON mode."""
         stderr = Printer(out=sys.stderr, passwords=self.passwords)
         stderr.error(str(failure))
         for line in failure.details:
             stderr.line(f"   {line}")
-        if self.as_json:
-            self.error(str(failure))
-            self.document({})
+        self.fail(str(failure))
+        self.document({})
 
     def clear_problems(self) -> None:
-        """Discard the warnings and errors so far, after they have been fixed."""
+        """Discard the warnings and errors so far. Only a command that has just repaired them may."""
         self.errors.clear()
         self.warnings.clear()
 
@@ -125,12 +153,16 @@ class Printer:
             self.line(padded.rstrip(), _BOLD if number == 0 else "")
 
     def document(self, fields: Mapping[str, Json]) -> None:
-        """In JSON mode, print the result with `ok`, `errors` and `warnings` added."""
+        """In JSON mode, print the result with `ok` and the problems added."""
         if not self.as_json:
             return
         whole: dict[str, Json] = {
-            "ok": not self.errors, "errors": self.errors, "warnings": self.warnings, **fields
-        }  # fmt: skip
+            "ok": self.exit_status == 0,
+            "errors": self.errors,
+            "warnings": self.warnings,
+            "accepted_losses": self.accepted_losses,
+            **fields,
+        }
         self._print(self.passwords.hide(json.dumps(whole, indent=2)))
 
     def _print(self, text: str) -> None:
@@ -138,6 +170,17 @@ class Printer:
             print(text, file=self.out, flush=True)
         except OSError as problem:
             raise OutputError(problem) from problem
+
+
+def refuse_unless_forced(printer: Printer, losses: Sequence[str], remedy: str, *, force: bool) -> None:
+    """Raise CliError for the losses that a command foresees, or with `force` state them as accepted.
+
+    Call it before the first change. Each loss, and the `remedy` that avoids them, is a whole sentence.
+    """
+    if losses and not force:
+        raise CliError(losses[0], [*losses[1:], f"{remedy} To accept this instead, add --force."])
+    for text in losses:
+        printer.loss(text, is_accepted=True)
 
 
 def confirm(printer: Printer, question: str, *, assume_yes: bool) -> bool:

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from shoal.cli.network.client import Credentials
 
 Subparsers: TypeAlias = "argparse._SubParsersAction[ArgumentParser]"
-Work = Callable[[], Awaitable[int]]
+Work = Callable[[], Awaitable[int | None]]
 
 
 def add_command(commands: Subparsers, name: str, summary: str, examples: str) -> ArgumentParser:
@@ -35,7 +35,7 @@ def add_command(commands: Subparsers, name: str, summary: str, examples: str) ->
 
 
 def bind_options(
-    run: Callable[..., Awaitable[int]], options: Namespace, /, *arguments: object, **derived: object
+    run: Callable[..., Awaitable[int | None]], options: Namespace, /, *arguments: object, **derived: object
 ) -> Work:
     """Bind all arguments of a command's function.
 
@@ -56,8 +56,8 @@ class Declaration:
         """Add the command's parser, and return it."""
         raise NotImplementedError
 
-    def run(self, options: Namespace, printer: Printer) -> int:
-        """Run the command, and return its exit status."""
+    def run(self, options: Namespace, printer: Printer) -> int | None:
+        """Run the command. The printer derives the exit status, unless this returns another program's."""
         raise NotImplementedError
 
 
@@ -92,7 +92,7 @@ class Command(Declaration):
             self.sides.add_options(parser)
         return parser
 
-    def run(self, options: Namespace, printer: Printer) -> int:
+    def run(self, options: Namespace, printer: Printer) -> int | None:
         if self.starts_nodes and not CAN_RUN_NODES:
             raise CliError(NEEDS_POSIX)
         if self.starts_nodes:

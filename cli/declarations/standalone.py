@@ -34,14 +34,14 @@ class Torture(Declaration):
     def add_to(self, commands: Subparsers) -> ArgumentParser:
         return add_torture_command(commands)
 
-    def run(self, options: Namespace, printer: Printer) -> int:
+    def run(self, options: Namespace, printer: Printer) -> None:
         if not CAN_RUN_NODES:
             raise CliError(NEEDS_POSIX)
         import trio
 
         from shoal.cli.commands.torture import run_torture
 
-        return trio.run(run_torture, options, printer, strict_exception_groups=True)
+        trio.run(run_torture, options, printer, strict_exception_groups=True)
 
 
 class AboutTheTool(Declaration):

@@ -16,7 +16,7 @@ from shoal.cli.console.output import Printer
 from shoal.cli.embedded.errors import Error, public_errors
 from shoal.cli.local.certificates import client_options
 from shoal.cli.migration.key_mover import MigrateOptions
-from shoal.cli.migration.plan_runner import run_plan
+from shoal.cli.migration.plan_runner import move_slots
 from shoal.cli.network.addresses import LOCAL_HOST, Address
 from shoal.cli.network.client import Credentials, open_links
 from shoal.cli.topology.creation import form_cluster
@@ -37,7 +37,9 @@ async def _move_slots(login: Credentials, port: int, target_id: str, slots: Sequ
         owned = {node.id: node.slots for node in cluster.view.primaries}
         moves = plan_named_slots(owned, cluster.view.find_primary(target_id).id, slots)
         printer = Printer(as_json=True, out=StringIO())
-        if moves and await run_plan(cluster, moves, printer, MigrateOptions()):
+        if moves:
+            await move_slots(cluster, moves, printer, MigrateOptions())
+        if printer.errors:
             raise Error("; ".join(printer.errors))
 
 

@@ -32,17 +32,9 @@ _TAKEOVER_POLL = 0.2
 _MAX_ATTEMPTS = 5
 
 
-async def run_plan(cluster: Cluster, moves: Sequence[Move], printer: Printer, options: MigrateOptions) -> int:
-    """Run all moves and print the report. Returns 1 if another tool took some of the slots."""
-    result = await move_slots(cluster, moves, printer, options)
-    printer.document(result)
-    return 1 if result["taken_by_others"] else 0
-
-
-def report_dry_run(moves: Sequence[Move], printer: Printer) -> int:
+def report_dry_run(moves: Sequence[Move], printer: Printer) -> None:
     printer.line("Simulated only: nothing was moved.")
     printer.document({"moved_slots": 0, "moved_keys": 0, "moves": describe_moves(moves)})
-    return 0
 
 
 @trio.lowlevel.enable_ki_protection  # Ctrl-C takes effect at an await, so no call is left half done
@@ -288,7 +280,7 @@ def _marked_successor(target: str, before: Topology, now: Topology) -> str:
 def _report_taken(view: Topology, slots: Collection[int], printer: Printer) -> None:
     """Report where the slots that another tool took are now, and what to do next."""
     ranges = format_ranges(tuple(slot_ranges(sorted(slots))))
-    printer.warning(f"Somebody else moved slots at the same time, and these were left to them: {ranges}.")
+    printer.error(f"Somebody else moved slots at the same time, and these were left to them: {ranges}.")
     for node in view.primaries:
         owned = tuple(slot_ranges(sorted(set(node.slots).intersection(slots))))
         if owned:

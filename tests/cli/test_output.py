@@ -5,10 +5,13 @@ from __future__ import annotations
 import io
 import json
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from shoal.cli.console.output import Printer, escape, text_of
+from shoal.cli.console.output import Printer, escape, refuse_unless_forced, text_of
+from shoal.cli.errors import CliError
+from tests.cli.conftest import shoal
 
 
 @given(st.binary(max_size=200))
@@ -32,10 +35,32 @@ def test_json_mode_prints_one_document_with_the_errors_and_no_lines() -> None:
     printer.ok("fine")
     printer.error("broken")
     printer.document({"nodes": []})
-    assert json.loads(out.getvalue()) == {"ok": False, "errors": ["broken"], "warnings": [], "nodes": []}
+    problems = {"errors": ["broken"], "warnings": [], "accepted_losses": []}
+    assert json.loads(out.getvalue()) == {"ok": False, **problems, "nodes": []}
 
 
 def test_a_table_keeps_its_columns_apart() -> None:
     out = io.StringIO()
     Printer(out=out).table(["a", "long header"], [["wide cell", "x"], ["", "y"]])
     assert out.getvalue().splitlines() == ["a          long header", "wide cell  x", "           y"]
+
+
+def test_a_command_that_prints_an_error_exits_with_1(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def run_ls(printer: Printer) -> None:
+        printer.error("broken")
+        printer.document({})
+
+    monkeypatch.setattr("shoal.cli.commands.ls.run_ls", run_ls)
+    done = shoal("ls", "--json")
+    assert (done.status, done.document["ok"]) == (1, False)
+
+
+def test_a_foreseen_loss_is_refused_unless_forced_and_then_stated() -> None:
+    out = io.StringIO()
+    printer = Printer(out=out)
+    refuse_unless_forced(printer, [], "Wait.", force=False)
+    with pytest.raises(CliError, match="A key goes") as refusal:
+        refuse_unless_forced(printer, ["A key goes."], "Wait.", force=False)
+    assert refusal.value.details == ["Wait. To accept this instead, add --force."]
+    refuse_unless_forced(printer, ["A key goes."], "Wait.", force=True)
+    assert (printer.exit_status, out.getvalue()) == (0, "[ACCEPTED] A key goes.\n")

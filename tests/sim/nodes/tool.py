@@ -160,7 +160,8 @@ def run_tool(
         with clock.scope:
             if "seed" in options:
                 await resolve_node_options(options, credentials)
-            return await options.declaration.bind(options, credentials, Printer(as_json=True, out=out))()
+            printer = Printer(as_json=True, out=out)
+            return await options.declaration.bind(options, credentials, printer)() or printer.exit_status
         return None
 
     clock = _Clock(cluster)
