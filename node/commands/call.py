@@ -6,7 +6,7 @@ A database that migrates as a whole has module data of its own. The others share
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable, Collection, Generator, Mapping, Sequence
+from collections.abc import Callable, Collection, Generator, Iterable, Mapping, Sequence
 from random import Random
 from typing import Any, NamedTuple, TypeAlias, TypeVar, cast
 
@@ -261,6 +261,15 @@ class Call:
     def may_read_every_key(self, *args: bytes) -> bool:
         """Whether the client's ACL rules let this command read any key, as SORT BY needs to."""
         return True
+
+    def require_keys(self, keys: Iterable[bytes]) -> None:
+        """Raise NOPERM unless the client may use these keys, which the command has found by itself.
+
+        Every command needs the permission to read them, and one with `Flag.WRITE` also that to write them.
+        """
+
+    def require_prefixes(self, prefixes: Sequence[bytes]) -> None:
+        """Like `require_keys`, for every possible key that begins with one of the prefixes."""
 
     def key_filter(self, *, writes: bool = False) -> Callable[[bytes], bool] | None:
         """Return a test for the keys that a command finds by itself, or None if it may use them all.

@@ -9,7 +9,7 @@ such as FT.SEARCH, runs on all shards, and the node that got it merges their ans
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
 from shoal.cluster.slot_sets import ALL_SLOTS
@@ -258,6 +258,26 @@ class ServerSession(Session):
     def _sees_all_keys(self) -> bool:
         """Whether no ACL rule, shard query or migration keeps any key from a command."""
         return not self.restricted and self.scope is None and not self.db.has_hidden_slots
+
+    def require_keys(self, keys: Iterable[bytes]) -> None:
+        tests = [test for patterns in self._required_patterns() if (test := key_test(patterns, None))]
+        for key in keys if tests else ():
+            if not all(test(key) for test in tests):
+                raise self.server.acl.deny_key(self, key)
+
+    def require_prefixes(self, prefixes: Sequence[bytes]) -> None:
+        for patterns in self._required_patterns():
+            for prefix in prefixes:
+                if not permits_all(patterns, [prefix]):
+                    raise self.server.acl.deny_key(self, prefix + EVERY_KEY)
+
+    def _required_patterns(self) -> list[Sequence[bytes]]:
+        """Return the client's key patterns for each kind of access that the running command needs."""
+        if not self.restricted and self.scope is None:
+            return []
+        is_write = self.last_entry is not None and self.last_entry.is_write
+        needed = (Access.READ, Access.WRITE) if is_write else (Access.READ,)
+        return [self._client_patterns(access) for access in needed]
 
     def key_filter(self, *, writes: bool = False) -> KeyTest | None:
         """Return a test for the keys that a command finds by itself, or None if it may use them all.

@@ -155,7 +155,6 @@ class Aggregation(QueryRequest):
         self.page_size = size or self.page_size
         self.spent_ns = 0
         if self._reader is not None:
-            # This command's user or ACL rules may differ from those that opened the cursor.
             self._reader.visibility.renew(call)
 
     def pull(self, stream: Stream) -> Generator[None, None, Any]:

@@ -92,7 +92,7 @@ def ft_info(call: Call, name: bytes) -> Reply:
 
 
 def ft_tagvals(call: Call, name: bytes, field: bytes) -> Reply:
-    """Return the distinct tags of a field, from all shards. Only documents that the client sees count."""
+    """Return the distinct tags of a field, from all shards."""
     entry = named_entry(call, name)
     if field not in entry.definition.by_name:
         raise CommandError("No such field")

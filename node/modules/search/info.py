@@ -34,7 +34,7 @@ _NO_COLLECTIONS: Reply = {
 def info_part(call: Call, entry: Entry) -> Part:
     """Return this shard's statistics of an index, as a `Part`.
 
-    The number of documents and the last failure cover only the keys that the client may read.
+    The number of documents and the last failure cover only the keys that this shard answers for.
     """
     index = call.db.index_of(entry)
     allows = call.key_filter()

@@ -18,7 +18,10 @@ def ft_definitions(call: Call) -> Reply:
         return []
     from shoal.node.modules.search.schema.catalog import Catalog
 
-    return [list(command) for command in call.module_data(Catalog).commands()]
+    catalog = call.module_data(Catalog)
+    for entry in catalog.entries.values():
+        call.require_prefixes(entry.definition.prefixes)
+    return [list(command) for command in catalog.commands()]
 
 
 def ft_dictlist(call: Call) -> Reply:

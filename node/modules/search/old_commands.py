@@ -38,7 +38,7 @@ def ft_drop(call: Call, name: bytes, *options: bytes) -> Reply:
 
 def ft_drop_if_present(call: Call, name: bytes, *options: bytes) -> Reply:
     _only_option("FT._DROPIFX", options)
-    return OK if call.module_data(Catalog).find(name) is None else ft_drop(call, name, *options)
+    return OK if call.module_data(Catalog).find(call, name) is None else ft_drop(call, name, *options)
 
 
 def ft_del(call: Call, name: bytes, key: bytes, *options: bytes) -> Reply:

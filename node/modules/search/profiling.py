@@ -35,7 +35,6 @@ class _Trace:
     def __init__(self, call: Call, request: QueryRequest) -> None:
         self._clock_ns = call.clock_ns
         self._is_knn = request.nearest is not None
-        self._sees_all = call.key_limits(request.definition.prefixes).permits is None
         self._top: Meter | None = None
         self._counted_ns = 0
         """The time that all meters have been charged so far."""
@@ -76,8 +75,7 @@ class _Trace:
         return {
             b"Pipeline creation time": top.ns / 1e6,
             b"Warning": b"None",
-            # The iterators also count the documents that a user with key patterns must not know of.
-            **({b"Iterators profile": root.reply()} if self._sees_all else {}),
+            b"Iterators profile": root.reply(),
             b"Result processors profile": [meter.reply() for meter in self.processors],
         }
 

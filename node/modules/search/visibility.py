@@ -1,7 +1,7 @@
 """Which documents of an index a query may find.
 
-An index also lists keys that have expired, that are in a slot for which this node does not answer, or that
-the client may not read. Only ACL rules that permit a part of the index need a test of each key.
+An index also lists keys that have expired, or that are in a slot for which this node does not answer. ACL
+rules hide nothing: a client may use all keys of an index, or gets an error (`Catalog.find`).
 
 `ids` are documents' numbers in the index, and a `Mask` has a boolean for each. `index.expiries` has the times
 at which fields of hashes expire. Under `WHOLE`, it has a lower bound for a hash whose fields all have a TTL.
@@ -31,18 +31,16 @@ class Visibility:
         self._db = db
         self._index = index
         self._budget = budget
-        # The ACL test of a key, the bitmap of the slots to answer for, and the keys of migrating slots for
-        # which another shard has answered. None sets no limit.
-        self._permits, slots, left_out = call.key_limits(index.definition.prefixes)
-        self._permits_now: Callable[[bytes], bool] | None = None
-        """The ACL test of the command that has resumed the query. See `renew`."""
+        # The bitmap of the slots to answer for, and the keys of migrating slots for which another shard has
+        # answered. None sets no limit.
+        _, slots, left_out = call.key_limits(index.definition.prefixes)
         self._left_out = frozenset(left_out)
         self._slots: Mask | None = None
         if slots is not None:
             bitmap = np.frombuffer(slots.to_bytes(_SLOT_BYTES, "little"), np.uint8)
             self._slots = np.unpackbits(bitmap, bitorder="little").view(np.bool_)
         self._is_left_out = self._by_id(left_out) if left_out else None
-        has_limits = self._permits is not None or slots is not None or self._is_left_out is not None
+        has_limits = slots is not None or self._is_left_out is not None
         self.hides_some = has_limits or self._may_have_expired()
         """Whether `accept` can refuse a document before the query's first pause."""
 
@@ -52,7 +50,7 @@ class Visibility:
     def covers(self, key: bytes) -> bool:
         """Whether this query answers for a key, which need not exist."""
         is_in_slots = self._slots is None or bool(self._slots[key_slot(key)])
-        return is_in_slots and key not in self._left_out and (self._permits is None or self._permits(key))
+        return is_in_slots and key not in self._left_out
 
     def shows(self, key: bytes) -> bool:
         """Return whether the query may find an indexed key: it has not expired, and is covered."""
@@ -69,21 +67,15 @@ class Visibility:
             mask &= self._slots[self._index.slots[ids]]
         if self._is_left_out is not None:
             mask &= ~self._is_left_out[ids]
-        if self._permits is not None:
-            mask &= self._each(self._permits, ids)
         return mask
 
     def renew(self, call: Call) -> None:
-        """Adopt the command that reads on from a cursor. Its user or its ACL rules may be different."""
+        """Adopt the command that reads on from a cursor."""
         self._call = call
-        self._permits_now = call.key_limits(self._index.definition.prefixes).permits
 
     def readable(self, ids: Ids) -> Mask | None:
         """Return which of the accepted documents may still be read after a pause. None stands for all."""
-        if self._permits_now is None and not self._may_have_expired():
-            return None
-        mask = self.unexpired(ids)
-        return mask if self._permits_now is None else mask & self._each(self._permits_now, ids)
+        return self.unexpired(ids) if self._may_have_expired() else None
 
     def unexpired(self, ids: Ids) -> Mask:
         """Return for each document whether it is still alive. A hash also ends with its last field."""

@@ -36,15 +36,18 @@ _AFTER_SELECTED_LABELS = frozenset(
 def _matching(
     call: Call, filters: Sequence[Filter], shown: Sequence[bytes] = ()
 ) -> list[tuple[bytes, Series]]:
-    """Return this node's series that pass the filters and that the user may access, ordered by key.
+    """Return this node's series that pass the filters, ordered by key.
 
-    `shown` has the names of SELECTED_LABELS. Raises CommandError if they would make the reply too large.
+    `shown` has the names of SELECTED_LABELS. Raises CommandError if they would make the reply too large,
+    or if the client may not read one of the series.
     """
     db = call.db
     allows = call.key_filter()
     keys = db.use_index(SeriesIndex).matching(filters)
     if shown and len(keys) * (sum(map(len, shown)) - FREE_NAME_BYTES) > MAX_NAME_BYTES:
         raise CommandError("ERR TSDB: SELECTED_LABELS would add too much to the reply")
+    if allows is not None:
+        call.require_keys(key for key in keys if db.is_visible(key) and db.peek(key) is not None)
     allowed = keys if allows is None else filter(allows, keys)
     touch = db.touch
     # The index may still have a key that has expired. `touch` gives None for that.

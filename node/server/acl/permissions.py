@@ -15,8 +15,9 @@ from shoal.node.server.acl.selectors import Access, Selector
 from shoal.node.server.acl.users import User
 
 EVERY_KEY = b"*"
-_MAY_HIDE_A_STAR = re.compile(rb"\[|\\\*$")
-"""Finds a bracket or a backslash that could make a pattern's last star a literal one."""
+KEY_DENIED = "NOPERM No permissions to access a key"
+_OPEN_ENDED = re.compile(rb"(?: \\. | \[ \^?+ (?: \\. | [^]]-. | [^]] )*+ ] | [^[\\] )* \*", re.S | re.X)
+"""Matches a pattern whose last byte is a wildcard star: not escaped, and not in an unclosed class."""
 
 KeyTest = Callable[[bytes], bool]
 
@@ -143,7 +144,7 @@ def permits_all(patterns: Sequence[bytes], prefixes: Sequence[bytes]) -> bool:
     """
     if EVERY_KEY in patterns:
         return True
-    open_ended = [each for each in patterns if each.endswith(b"*") and not _MAY_HIDE_A_STAR.search(each)]
+    open_ended = [each for each in patterns if _OPEN_ENDED.fullmatch(each)]
     return all(any(glob_match(pattern, prefix) for pattern in open_ended) for prefix in prefixes)
 
 

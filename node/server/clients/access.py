@@ -11,7 +11,14 @@ from shoal.node.server.acl.catalog import current_catalog
 from shoal.node.server.acl.description import describe_line
 from shoal.node.server.acl.lines import AclError, configured_users, read_acl_file
 from shoal.node.server.acl.log import AclLog
-from shoal.node.server.acl.permissions import AccessRequest, Denial, Reason, denial, may_read_every_key
+from shoal.node.server.acl.permissions import (
+    KEY_DENIED,
+    AccessRequest,
+    Denial,
+    Reason,
+    denial,
+    may_read_every_key,
+)
 from shoal.node.server.acl.selectors import RuleError, has_spaces
 from shoal.node.server.acl.users import (
     DEFAULT,
@@ -138,6 +145,11 @@ class AccessControl:
         refused = self._check_and_record(session, spec, argv, b"lua")
         if refused is not None:
             raise CommandError(b"ERR ACL failure in script: " + refused.text(session.user, spec))
+
+    def deny_key(self, session: Session, subject: bytes) -> CommandError:
+        """Record that a command was denied a key that is not among its arguments, and return the error."""
+        self._record_denial(session, Reason.KEY, _log_context(session), subject, session.user.name)
+        return CommandError(KEY_DENIED)
 
     def denial(self, user: User, spec: CommandSpec, argv: Sequence[bytes]) -> Denial | None:
         """Return why a user may not run a command, or None. Nothing is logged or counted."""

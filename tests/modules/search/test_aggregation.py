@@ -14,7 +14,6 @@ from shoal.node.modules.search.aggregation import (
     functions,
     output,
 )
-from shoal.node.modules.search.rows import reading
 from shoal.node.modules.search.schema.catalog import Catalog
 from shoal.node.resp.writer import encode_command
 from shoal.node.server.jobs import stepping
@@ -497,8 +496,8 @@ def test_what_one_document_expands_to_is_refused_within_maxmemory(stages):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("pattern", ["d:*", "*:*", "d:1*", "d:?", r"d\*", "d[:*", "d:*1"])
-def test_a_count_follows_the_key_patterns_and_expiry(any_shop, pattern):
+@pytest.mark.parametrize("pattern", ["d:*", "*:*", "*"])
+def test_a_count_follows_expiry_for_any_user_of_the_index(any_shop, pattern):
     any_shop.world.server.keyspace.databases[0].set_expiry(b"d:1", 1)
     any_shop.world.server.active_expiry.next_ms = math.inf
     any_shop.run(f"ACL SETUSER ada on nopass +@all ~{pattern}"), any_shop.run("AUTH ada any")
@@ -510,12 +509,10 @@ def test_a_cursor_reads_on_with_the_present_rules_of_its_reader(shop):
     shop.run("ACL SETUSER ada on nopass +@all ~*"), shop.run("AUTH ada any")
     _, cursor = shop.run(f"{KEYS} WITHCURSOR COUNT 1")
     shop.run("ACL SETUSER ada resetkeys ~d:1*")
+    assert "NOPERM" in str(shop.writer("FT.CURSOR", "READ", "i", cursor))
+    shop.run("ACL SETUSER ada ~d:*")
     keys = [row["__key"] for row in rows_of(shop.run(f"FT.CURSOR READ i {cursor} COUNT {SIZE}")[0])]
-    read_ahead, later = (
-        list(shop.documents)[1 : reading.FIRST_DOCUMENTS],
-        list(shop.documents)[reading.FIRST_DOCUMENTS :],
-    )
-    assert keys == read_ahead + [key for key in later if key.startswith("d:1")]
+    assert keys == list(shop.documents)[1:]
 
 
 @pytest.mark.slow

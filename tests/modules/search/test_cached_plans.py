@@ -36,8 +36,8 @@ CHANGES = [
 ]
 OWN_CHANGES = [
     "ACL SETUSER ann on nopass +@all ~item:[0-4]; AUTH ann x",
-    "ACL SETUSER ann ~item:6",
-    "AUTH default x",
+    "ACL SETUSER ann ~*; DEL item:6",
+    "AUTH default x; DEL item:7",
     "SELECT 1; HSET item:1 title shoe brand other size 7 price 9",
     "SWAPDB 0 1",
     "CONFIG SET search-max-aggregate-results 1",

@@ -119,15 +119,10 @@ def test_the_drop_goes_on_without_its_client_and_follows_its_database(node):
 
 
 @pytest.mark.slow
-def test_a_user_deletes_only_permitted_keys_also_after_a_failover(node):
-    replica = Searcher(2)
-    catch_up = replica.follow(node)
-    catch_up()
-    node.run("ACL SETUSER ada on nopass +@search ~d:???")
+def test_a_user_with_the_prefix_deletes_all_documents(node):
+    node.run("ACL SETUSER ada on nopass +@search ~d:*")
     begin(node, "AUTH ada any")
-    catch_up()
-    replica.run("REPLICAOF NO ONE")
-    assert len(finish(node)) == 100 and set(finish(replica)) >= set(finish(node))
+    assert not finish(node)
 
 
 def test_a_dropped_index_is_freed_in_small_pieces(node, monkeypatch):

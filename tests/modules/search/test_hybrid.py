@@ -177,12 +177,6 @@ def test_it_runs_in_transactions_and_scripts_and_on_a_full_node(node):
     )
 
 
-def test_only_the_keys_that_a_user_may_read_take_places(node):
-    node.run("ACL SETUSER ann on nopass +@search ~d:1?")
-    node.run("AUTH ann any")
-    assert {row[b"__key"] for row in node.run(HEAD, *NEAR)[b"results"]} == {b"d:1%d" % n for n in range(10)}
-
-
 def test_it_has_the_limits_of_an_aggregation(node, monkeypatch):
     monkeypatch.setattr(cursors, "ALWAYS_GRANTED_BYTES", 0)
     node.run("CONFIG SET search-max-aggregate-memory 5000")

@@ -80,15 +80,15 @@ def test_a_running_snapshot_keeps_the_old_document(node):
 
 
 def test_key_patterns_apply(node):
-    node.run("ACL SETUSER ada on nopass +@search +@connection ~d:2")
+    node.run("ACL SETUSER ada on nopass +@search +@connection ~d:*")
     node.run("AUTH ada any")
     node.run("FT.ADD i d:2 1 FIELDS n 2")
-    for line in ("FT.ADD i d:1 1 REPLACE FIELDS n 2", "FT.GET i d:1", "FT.MGET i d:2 d:1", "FT.DEL i d:1"):
+    for line in ("FT.ADD i e:1 1 REPLACE FIELDS n 2", "FT.GET i e:1", "FT.MGET i d:2 e:1", "FT.DEL i e:1"):
         with pytest.raises(AssertionError, match="NOPERM"):
             node.run(line)
     node.run("FT.DROP i")
     node.run("AUTH default any")
-    assert node.run("KEYS *") == [b"d:1"]
+    assert node.run("KEYS *") == []
 
 
 def test_a_full_node_deletes_but_does_not_add(node):

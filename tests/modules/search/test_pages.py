@@ -136,13 +136,11 @@ def test_any_bytes_are_kept(node, text):
     assert other("FT.SUGGET", "s", text, "FUZZY") == list(other("FT.DICTDUMP", "d")) == [text]
 
 
-def test_spelling_knows_only_the_documents_that_the_user_may_read(node):
-    for key, text in (("own", "secrets"), ("other", "secret secrete secrets"), ("own-expired", "secrex")):
+def test_spelling_knows_no_expired_document(node):
+    for key, text in (("own", "secrets"), ("own-expired", "secret secrete secrex")):
         node("HSET", key, "text", text)
     node.run("PEXPIRE own-expired 5")
     node.run("FT.DICTADD d secrete")
-    node.run("ACL SETUSER ada on nopass +@search ~own*")
-    node.run("AUTH ada any")
     node.keyspace.now_ms += 10
     assert node.run("FT.SPELLCHECK i 'the secret'") == {b"results": {b"secret": [{b"secrets": 1.0}]}}
     assert node.run("FT.SPELLCHECK i @t:secret TERMS INCLUDE d FULLSCOREINFO DISTANCE 2") == {

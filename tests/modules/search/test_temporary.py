@@ -86,7 +86,7 @@ def test_in_a_whole_database_the_time_starts_again_after_a_failover():
 def test_a_user_cannot_have_the_keys_of_others_deleted(node, command):
     node.run("ACL SETUSER tenant on nopass %R~* ~own:* +@all")
     node.run("AUTH tenant any")
-    with pytest.raises(AssertionError, match="NOPERM TEMPORARY"):
+    with pytest.raises(AssertionError, match="NOPERM"):
         node.run(f"{command} j TEMPORARY 1 SCHEMA color TAG")
 
 

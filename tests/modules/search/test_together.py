@@ -45,19 +45,6 @@ def test_an_expired_field_is_not_returned_and_leaves_the_index(node):
     assert node.keys("@g:{g0|g1}") == ["d:3", "d:4"]
 
 
-def test_a_user_finds_and_deletes_only_permitted_keys(node):
-    node.run("HSET d:9 n secret")
-    node.run("ACL SETUSER ada on nopass +@search +@connection ~d:3 %R~d:4")
-    node.run("AUTH ada any")
-    assert node.keys("tea") == node.keys(*NEAREST) == ["d:3", "d:4"]
-    assert node.rows("FT.AGGREGATE i * GROUPBY 0 REDUCE SUM 1 @n AS s") == [{b"s": b"7"}]
-    assert set(node.run("FT.TAGVALS i g")) == {b"g0", b"g1"}
-    assert "secret" not in str(node.run("FT.INFO i"))
-    node.run("FT.DROPINDEX i DD")
-    node.run("AUTH default any")
-    assert sorted(node.run("KEYS *")) == [b"d:0", b"d:1", b"d:2", b"d:4", b"d:9"]
-
-
 def test_a_write_is_visible_within_its_transaction_and_script(node):
     for line in (
         "MULTI",

@@ -188,15 +188,6 @@ def test_a_profile_counts_what_each_part_has_passed(node):
     assert processors(shard) == "Index 6, Loader 6, Filter 5, Grouper 3, Sorter 2"
 
 
-def test_a_profile_tells_nothing_of_forbidden_keys(node):
-    node.run("ACL SETUSER ada on nopass +@search ~d:1")
-    node.run("AUTH ada any")
-    for kind in ("SEARCH", "AGGREGATE"):
-        shard = profile(node, kind, "tea")
-        assert b"Iterators profile" not in shard
-        assert {each[b"Counter"] for each in shard[b"Result processors profile"]} == {1}
-
-
 @pytest.mark.slow
 def test_profiling_changes_no_result():
     node, rng = Searcher(), Random(1)

@@ -145,16 +145,25 @@ def test_a_full_node_evicts_series_with_their_labels_and_rules():
     assert ask(server, "TS.DEL", key, "-", "+") >= 0
 
 
-def test_a_user_finds_only_the_series_that_it_may_read():
+BY_LABELS = (
+    "TS.QUERYINDEX kind=x",
+    "TS.MGET FILTER kind=x",
+    "TS.MRANGE - + FILTER kind=x",
+    "TS.MREVRANGE - + FILTER kind=x",
+)
+
+
+def test_a_query_that_matches_a_forbidden_series_is_refused():
     server = Ours()
-    replies(server, [*map(labeled, ("mine", "shared", "secret", "inbox"))])
+    replies(server, [*map(labeled, ("mine", "shared"))])
     ask(server, "ACL", "SETUSER", "ada", "on", "nopass", "~mine", "%R~shared", "%W~inbox", "+@timeseries")
     ask(server, "AUTH", "ada", "")
     assert ask(server, "TS.QUERYINDEX", "kind=x") == [b"mine", b"shared"]
-    for command in (("TS.MGET",), ("TS.MRANGE", "-", "+"), ("TS.MREVRANGE", "-", "+")):
-        assert [row[0] for row in ask(server, *command, "FILTER", "kind=x")] == [b"mine", b"shared"]
-    grouped = ask(server, "TS.MRANGE", "-", "+", "FILTER", "kind=x", "GROUPBY", "kind", "REDUCE", "sum")
-    assert grouped == [[b"kind=x", [], [[1, b"2"]]]]
+    grouped = "TS.MRANGE - + FILTER kind=x GROUPBY kind REDUCE sum"
+    assert ask(server, *grouped.split()) == [[b"kind=x", [], [[1, b"2"]]]]
+    assert ask(server, "TS.ADD", "inbox", 1, 1, "LABELS", "kind", "x") == 1
+    for query in (*BY_LABELS, grouped):
+        assert "NOPERM" in str(ask(server, *query.split()))
     assert ask(server, "TS.ADD", "inbox", 2, 1) == 2
     for command in (
         ("TS.CREATERULE", "mine", "shared", "AGGREGATION", "sum", 1),
@@ -237,6 +246,19 @@ def test_every_node_answers_as_one_server_with_all_series_would():
         assert expected
         for node in cluster.nodes:
             assert repr(cluster.ask(node, *query.split())) == repr(expected).replace("b'", "'")
+
+
+def test_a_forbidden_series_on_any_shard_refuses_the_query():
+    cluster = Cluster(1, (0, 0, 0))
+    mine, secret = f"{tag_of(0)}mine", f"{tag_of(16000)}secret"
+    login = [("ACL", "SETUSER", "ada", "on", "nopass", "~*mine", "+@timeseries"), ("AUTH", "ada", "any")]
+    cluster.ask_all(cluster.owner_of(0), [labeled(mine)])
+    for node in cluster.nodes:
+        assert cluster.ask_all(node, [*login, ("TS.QUERYINDEX", "kind=x")])[-1] == [mine]
+    cluster.ask_all(cluster.owner_of(16000), [labeled(secret)])
+    for node in cluster.nodes:
+        for reply in cluster.ask_all(node, [*login, *map(str.split, BY_LABELS)])[2:]:
+            assert str(reply).startswith("NOPERM")
 
 
 def test_a_masteruser_needs_only_psync_and_all_keys():

@@ -154,11 +154,30 @@ def test_key_patterns_and_maxmemory_apply():
     cluster = PlainCluster(0)
     client = define(cluster)
     client.pipeline("ACL SETUSER ada on nopass +@all ~a", "AUTH ada x")
-    assert client("FT.SEARCH", "i", "tea", "NOCONTENT") == [1, "a"]
+    for line in ("FT.SEARCH i tea", "FT.DROPINDEX i", "FT.ALIASDEL alias", "TS.MGET FILTER l=x"):
+        assert client(*line.split()).startswith("NOPERM")
+    client("ACL", "SETUSER", "ada", "~*")
     cluster.ask(cluster.home(1), "CONFIG", "SET", "maxmemory", 1)
     assert client("FT.CREATE", "j", "SCHEMA", "t", "TEXT").startswith("OOM")
-    assert client.pipeline("FT.DROPINDEX i DD", "EXISTS a") == ["OK", 0]
-    assert cluster.plain(1)("EXISTS", "b") == 1
+    assert client.pipeline("FT.DROPINDEX i DD", "EXISTS a b") == ["OK", 0]
+
+
+@pytest.mark.parametrize("database", [0, 1])
+def test_a_user_without_its_keys_cannot_use_an_index_of_database_0(database):
+    cluster = PlainCluster(0)
+    share_index(cluster, "")
+    for node in cluster.nodes:
+        cluster.ask(node, "ACL", "SETUSER", "ada", "on", "nopass", "+@all", "~mine:*")
+    client = cluster.plain(database)
+    client("AUTH", "ada", "x")
+    lines = (
+        "FT.SEARCH i *",
+        "FT.DROPINDEX i",
+        "FT.DROPINDEX i DD",
+        "FT.CREATE alias PREFIX 1 mine: SCHEMA t TAG",
+    )
+    assert all(reply.startswith("NOPERM") for reply in client.pipeline(*lines))
+    assert client("FT._LIST") == ["i"]
 
 
 def test_no_replica_of_an_earlier_release_can_take_over_without_the_definitions(monkeypatch):
@@ -209,7 +228,6 @@ def assert_dropped(cluster: PlainCluster, keys_left: int) -> None:
         ("", "FT.DROP i", 1),
         ("", "MULTI;FT.DROPINDEX i DD;EXEC", 1),
         ("", "EVAL redis.call('FT.DROPINDEX','i','DD') 0", 1),
-        ("", "ACL SETUSER ada on nopass +@all ~other;AUTH ada x;FT.DROPINDEX i DD", 2),
     ],
 )
 def test_a_database_without_indexes_drops_one_of_database_0_for_good(options, commands, keys_left):

@@ -357,7 +357,7 @@ def test_only_the_newest_dropped_names_are_remembered(monkeypatch):
 
 
 @pytest.mark.parametrize("at_once", [0, dropping.MAX_BYTES_AT_ONCE])
-def test_dropindex_dd_deletes_the_documents_that_its_user_may_write_on_all_shards(at_once, monkeypatch):
+def test_dropindex_dd_needs_all_documents_and_deletes_them_on_all_shards(at_once, monkeypatch):
     monkeypatch.setattr(dropping, "MAX_BYTES_AT_ONCE", at_once)
     cluster = filled((1, 0, 0))
     source, replica, target, third = cluster.nodes
@@ -366,9 +366,10 @@ def test_dropindex_dd_deletes_the_documents_that_its_user_may_write_on_all_shard
     cluster.ask(source, "MIGRATE", *target.address, f"{tag_of(0)}doc:20", 0, 1000)
     cluster.ask_all(third, [CREATE, ("FT.ALIASADD", "alias", "docs")])
     user = "ACL", "SETUSER", "ada", "on", "nopass", "+@search", "~*doc:2*", "%R~doc:1"
-    replies = cluster.ask_all(third, [user, ("AUTH", "ada", "any"), COUNT, ("FT.DROPINDEX", "alias", "DD")])
-    assert replies[2:] == [[11 + 4 + 1], "OK"]
-    assert sum(len(node.server.keyspace) for node in (source, target, third)) == 30 - 11
+    commands = ("AUTH", "ada", "any"), COUNT, ("FT.DROPINDEX", "alias", "DD")
+    assert all(str(reply).startswith("NOPERM") for reply in cluster.ask_all(third, [user, *commands])[2:])
+    assert cluster.ask_all(third, [(*user, "~*"), *commands])[2:] == [[34], "OK"]
+    assert not any(len(node.server.keyspace) for node in (source, target, third))
     wait_for(cluster, {})
     assert len(replica.server.keyspace) == len(source.server.keyspace)
 

@@ -137,9 +137,9 @@ def ft_dropindex(call: Call, name: bytes, *options: bytes) -> Reply:
     with this name.
     """
     may_inherit = inherits_indexes(call) and name not in call.module_data(dropped_names.DroppedNames).names
-    if may_inherit and (inherited := call.shared_data(Catalog).find(name)):
+    if may_inherit and (inherited := call.shared_data(Catalog).find(call, name)):
         return _drop_inherited(call, inherited, options)
-    entry = call.module_data(Catalog).find(name)
+    entry = call.module_data(Catalog).find(call, name)
     drop = partial(_define, defining.ft_dropindex, call, name)
     if (
         entry is None
@@ -190,7 +190,7 @@ def ft_dropindex_if_present(call: Call, name: bytes, *options: bytes) -> Reply:
         return special_fields.follow(call, Words(options[1:]))
     if call.is_replaying and options[:1] == (dropped_names.SET_NAMES,):
         return dropped_names.restore(call, options[1:])
-    return OK if call.module_data(Catalog).find(name) is None else ft_dropindex(call, name, *options)
+    return OK if call.module_data(Catalog).find(call, name) is None else ft_dropindex(call, name, *options)
 
 
 def ft_deletedocs(call: Call, *version: bytes) -> Reply:
@@ -306,7 +306,7 @@ def ft_create(call: Call, *arguments: bytes) -> Reply:
         if not dropped:
             raise CommandError("Index already exists")
         definition = defining.with_usual_paths(call, parse_definition(arguments, is_strict=True), 0)
-        defining.check_may_delete(call, definition)
+        defining.check_may_define(call, definition)
         record = Record(INDEX, name, next_timestamp(call, INDEX, name), definition.arguments()[1:])
         return _send(call, [record], NOW)
 

@@ -228,7 +228,7 @@ class Reader:
         return is_short and all(name in self._given or loader.is_indexed(name) for name, _ in first.keys)
 
     def _batch(self, ids: Ids, loader: Loader, first: Arrange | None) -> Batch:
-        """Mark these matches as read, and load those that the client may still read."""
+        """Mark these matches as read, and load those that have not expired meanwhile."""
         if self._error is not None:
             raise CommandError(self._error)
         self._is_unread[ids] = False

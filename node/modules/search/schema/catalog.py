@@ -64,10 +64,15 @@ class Catalog(ModuleData):
     def add(self, definition: Definition) -> None:
         self.entries[definition.name] = Entry(definition, self.backlog)
 
-    def find(self, name: bytes) -> Entry | None:
-        """Look up an index or an alias. That counts as a use."""
+    def find(self, call: Call, name: bytes) -> Entry | None:
+        """Look up the index or alias that a command names. That counts as a use.
+
+        Raises NOPERM unless the client may use all keys that the index can have. Every command gets its
+        index here, so none answers from a part of an index, or changes the index of another user.
+        """
         entry = self.entries.get(name) or self.entries.get(self.aliases.get(name))  # type: ignore[arg-type]
         if entry is not None:
+            call.require_prefixes(entry.definition.prefixes)
             entry.unused_since = None
         return entry
 
@@ -141,7 +146,7 @@ class Catalog(ModuleData):
 
 def named_entry(call: Call, name: bytes, error: str = "Unknown Index name") -> Entry:
     """Look up an index or an alias. Redis's commands differ in how they spell the error."""
-    if (entry := call.module_data(Catalog).find(name)) is None:
+    if (entry := call.module_data(Catalog).find(call, name)) is None:
         raise CommandError(error, is_conflict=True)
     return entry
 
@@ -151,8 +156,8 @@ def entry_to_query(call: Call, name: bytes) -> Entry | None:
 
     As in earlier releases, any database can search its keys with a definition of database 0.
     """
-    entry = call.module_data(Catalog).find(name) if call.has_own_data else None
-    return entry or call.shared_data(Catalog).find(name)
+    entry = call.module_data(Catalog).find(call, name) if call.has_own_data else None
+    return entry or call.shared_data(Catalog).find(call, name)
 
 
 def inherits_indexes(call: Call) -> bool:
@@ -167,7 +172,7 @@ def built_entry(call: Call, name: bytes) -> Entry:
     Raises an error if there is none, or if it is a database's own and still lacks known documents.
     """
     if not call.has_own_data:
-        entry = call.shared_data(Catalog).find(name)
+        entry = call.shared_data(Catalog).find(call, name)
     elif entry := entry_to_query(call, name):
         check_built(call, entry)
     if entry is None:

@@ -16,6 +16,7 @@ from shoal.node.modules.search.schema.catalog import (
     Catalog,
     Entry,
     check_built,
+    entry_to_query,
     lacks_known_documents,
     named_entry,
     propagate_if_own,
@@ -38,7 +39,7 @@ def ft_create(call: Call, *arguments: bytes) -> Reply:
     _check_room(call)
     typed = parse_definition(arguments, is_strict=not call.is_replaying)
     definition = with_usual_paths(call, typed, 0)
-    check_may_delete(call, definition)
+    check_may_define(call, definition)
     create_index(call, definition)
     if definition != typed or has_newer_words(arguments) or call.has_own_data:
         # The typed form will not do: a replay does not respell paths, an earlier release may refuse
@@ -54,7 +55,7 @@ def ft_restore(call: Call, *arguments: bytes) -> Reply:
     """
     definition = parse_definition(arguments)
     catalog = call.module_data(Catalog)
-    check_may_delete(call, definition)
+    check_may_define(call, definition)
     if definition.name not in catalog.entries:
         _check_room(call)
     create_index(call, definition)
@@ -85,16 +86,21 @@ def with_usual_paths(call: Call, definition: Definition, kept: int) -> Definitio
     return replace(definition, fields=(*definition.fields[:kept], *added))
 
 
-def check_may_delete(call: Call, definition: Definition) -> None:
-    """Refuse a TEMPORARY index unless the client may write all keys.
+def check_may_define(call: Call, definition: Definition) -> None:
+    """Raise NOPERM unless the client may use the keys of a new index, and take its name."""
+    call.require_prefixes(definition.prefixes)
+    _check_may_take(call, definition.name)
 
-    A temporary index deletes its documents later, when no client's rules apply.
+
+def _check_may_take(call: Call, name: bytes) -> None:
+    """Raise NOPERM if a name leads to an index that the client may not change.
+
+    A new index hides an alias with its name, and a database's own names hide those of database 0.
     """
-    if definition.idle_seconds is None or call.is_replaying or call.key_filter(writes=True) is None:
-        return
-    if call.db.has_hidden_slots:  # every user has a filter then
-        raise CommandError("TRYAGAIN This node cannot create a temporary index while it moves slots")
-    raise CommandError("NOPERM TEMPORARY needs the permission to write all keys")
+    entry_to_query(call, name)
+    catalog = call.module_data(Catalog)
+    if name in catalog.aliases:  # even if an index hides it
+        catalog.find(call, catalog.aliases[name])
 
 
 def _check_room(call: Call) -> None:
@@ -212,6 +218,8 @@ def ft_aliasupdate(call: Call, alias: bytes, name: bytes) -> Reply:
     catalog = call.module_data(Catalog)
     if name not in catalog.entries:
         raise CommandError("Unknown index name (or name is an alias itself)", is_conflict=True)
+    catalog.find(call, name)
+    _check_may_take(call, alias)
     # Redis Stack and earlier releases accept this. The alias applies once that index is dropped.
     if alias in catalog.entries and call.emulates_redis and not call.is_replaying:
         raise CommandError("Alias conflicts with an existing index name")
@@ -223,8 +231,11 @@ def ft_aliasupdate(call: Call, alias: bytes, name: bytes) -> Reply:
 
 def ft_aliasdel(call: Call, alias: bytes) -> Reply:
     """Delete an alias, which must exist."""
-    if call.module_data(Catalog).aliases.pop(alias, None) is None:
+    catalog = call.module_data(Catalog)
+    if alias not in catalog.aliases:
         raise CommandError("Alias does not exist", is_conflict=True)
+    catalog.find(call, catalog.aliases[alias])
+    del catalog.aliases[alias]
     call.module_data_changed()
     propagate_if_own(call, b"FT.ALIASDEL", alias)
     return OK

@@ -11,6 +11,7 @@ import hiredis
 
 from shoal.cluster.state.node import Node
 from shoal.node.resp.writer import encode_commands
+from shoal.node.server.acl.permissions import KEY_DENIED
 from shoal.node.server.cluster.peer_links import PeerLinks, reply_timeout_ms
 from shoal.node.server.cluster.shard_queries.scatter_gather import (
     ShardRequest,
@@ -72,7 +73,8 @@ class Channel:
             if isinstance(accepted, hiredis.ReplyError):
                 request.gather.failed(request, self._refusal(accepted), now_ms)
             elif isinstance(reply, hiredis.ReplyError):
-                is_denied = str(reply).startswith("NOPERM ")
+                # A denied key is about the client's patterns. Any other denial is about this node's user.
+                is_denied = str(reply).startswith("NOPERM ") and str(reply) != KEY_DENIED
                 request.gather.failed(request, self._refusal(reply) if is_denied else str(reply), now_ms)
             else:
                 request.gather.received(request, reply, now_ms)
