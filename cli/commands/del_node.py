@@ -4,23 +4,24 @@ from __future__ import annotations
 
 import sys
 from collections import Counter
-from collections.abc import Mapping
 from typing import TypeGuard
 
-from shoal.cli.console.output import Json, Printer, confirm
+import trio
+
+from shoal.cli.console.output import Json, Printer, confirm, refuse_unless_forced
 from shoal.cli.console.wording import count
 from shoal.cli.diagnosis.losses import recent_loss
 from shoal.cli.diagnosis.plans import warn_of_plan
 from shoal.cli.errors import CliError, ConnectionLostError, ReplyError
 from shoal.cli.local.journal import Journal
-from shoal.cli.migration.capacity import require_durable_replicas, warn_if_too_large
+from shoal.cli.migration.capacity import require_durable_replicas, require_room
 from shoal.cli.migration.key_mover import MigrateOptions
 from shoal.cli.migration.plan_display import show_moves
 from shoal.cli.migration.plan_runner import move_slots, report_dry_run
 from shoal.cli.migration.preparation import require_movable, resumed_moves
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Client, Credentials, connected
-from shoal.cli.tasks import for_each
+from shoal.cli.tasks import POLL_SECONDS, for_each
 from shoal.cli.topology import planned
 from shoal.cli.topology.conditions import possible_winners, reported_conditions
 from shoal.cli.topology.databases import PLAIN_PORT, PLAIN_TLS_PORT
@@ -36,7 +37,8 @@ from shoal.cli.topology.views import LiveNode, Topology, Unreachable
 from shoal.cluster.plans import Move
 from shoal.support.error_texts import KnownError
 
-_FORCE_ADVICE = "To remove it and give up that data, add --force."
+_SYNC_START_SECONDS = 10.0
+_SYNC_SECONDS = 600.0
 _UNKNOWN_OPTION = (KnownError.SYNTAX, KnownError.UNKNOWN_SUBCOMMAND)
 _KEEPS_PLAIN_PORT = tuple(f"0.{minor}." for minor in range(7))
 _RECOVERING = frozenset({"loading", "empty-primary", "loading-replica", "no-term"})
@@ -67,13 +69,12 @@ async def run_del_node(
             if deletes_files:
                 raise CliError(f"Node {node} does not answer, and may have the only copy of keys. Start it.")
             _check_can_forget(cluster, node)
-            if not force:
-                await _check_owes_nothing(cluster, node)
+            await _check_owes_nothing(cluster, node, printer, force=force)
         moves = await _plan_drain(cluster, node, printer) if _is_member(node, cluster) else []
         if moves:
             check_may_split(cluster.view, printer)
         await require_durable_replicas(cluster, moves, printer, dry_run=dry_run)
-        await warn_if_too_large(cluster, moves, printer)
+        await require_room(cluster, moves, printer, force=force)
         if not isinstance(node, AlreadyReset):
             await warn_of_plan(cluster, _planned_result(cluster.view, node.entry.id, moves), printer)
         if dry_run:
@@ -83,7 +84,7 @@ async def run_del_node(
         if moves and not (yes or sys.stdin.isatty()):
             printer.line("Add --yes to move these slots.")
         elif moves and confirm(printer, "Move these slots and remove the node?", assume_yes=yes):
-            drained = await move_slots(cluster, moves, printer, options)
+            drained = await move_slots(cluster, moves, printer, options, force=force)
         if isinstance(node, Unreachable):
             await _forget_unreachable(cluster, node, printer)
             return
@@ -92,7 +93,7 @@ async def run_del_node(
         else:
             await _remove_drained(cluster, node, printer, force=force)
         _journal(node.id).delete()
-        printer.ok(f"Removed node {node.address}.")
+        printer.result(f"Removed node {node.address}.")
         printer.document({"removed": node.id, **drained})
 
 
@@ -132,9 +133,12 @@ async def _remove_drained(cluster: Cluster, node: LiveNode, printer: Printer, *,
     await cluster.load()
     # The cluster has no connection to a node that the seed has forgotten.
     async with connected(node.address, cluster.credentials) as link:
+        earlier_loss = recent_loss(await read_info(link, "replication"))
+        was_replica = not node.entry.is_primary  # a drained primary has handed over all its keys
         node = await _read_drained(link, node.id)
-        if not force:
-            await _check_owes_nothing(cluster, node)
+        await _check_owes_nothing(cluster, node, printer, force=force)
+        if was_replica:
+            await _require_synced(link, printer, force=force)
         await _reassign_replicas(cluster, node, printer)
         try:
             await _forget(cluster, node.id, printer)
@@ -142,9 +146,15 @@ async def _remove_drained(cluster: Cluster, node: LiveNode, printer: Printer, *,
             await _check_not_promoted(link, node, cluster.view)
             raise
         await _check_not_promoted(link, node, cluster.view)
-        before = await read_info(link, "replication")
         await _reset(link, printer)
-        _warn_of_lost_writes(node, before, await read_info(link, "replication"), printer)
+        # No tool will ask this node again.
+        report = recent_loss(await read_info(link, "replication"))
+        if report and report != earlier_loss:
+            printer.loss(
+                f"Node {node.address} has reported a loss of writes. It {report}.", is_accepted=force
+            )
+        elif report:
+            printer.line(f"Before this removal, node {node.address} has reported that it {report}.")
 
 
 async def _read_drained(link: Client, node_id: str) -> LiveNode:
@@ -204,17 +214,23 @@ async def _closes_plain_port(link: Client) -> bool:
     return any(isinstance(reply, list) and reply[1:] not in ([], [b"0"]) for reply in replies)
 
 
-def _warn_of_lost_writes(
-    node: LiveNode, before: Mapping[str, str], after: Mapping[str, str], printer: Printer
-) -> None:
-    """Say what the reset may have lost, from the node's INFO. No tool will ask that node again."""
-    if report := recent_loss(after):
-        printer.warning(f"Node {node.address} has reported a loss of writes. It {report}.")
-    elif node.keys and before.get("master_link_status") == "down":
-        printer.warning(
-            f"Node {node.address} was not in sync, so its {count(node.keys, 'key')} could not be compared "
-            "with its primary's. After a crash or a forced failover, they may have included newer writes."
-        )
+async def _require_synced(link: Client, printer: Printer, *, force: bool) -> None:
+    """Refuse to remove a replica whose keys have not been compared with its primary's. Wait for a sync."""
+    started = trio.current_time()
+    while (node := await read_node(link)).keys:
+        info = await read_info(link, "replication")
+        if info.get("master_link_status") != "down":
+            return
+        timeout = _SYNC_SECONDS if info.get("master_sync_in_progress") == "1" else _SYNC_START_SECONDS
+        if force or trio.current_time() - started > timeout:
+            loss = (
+                f"Node {node.address} is not in sync, so its {count(node.keys, 'key')} may include writes "
+                "that its primary lacks."
+            )
+            remedy = f"Try again when it is; see shoal why {node.address}."
+            refuse_unless_forced(printer, [loss], remedy, force=force)
+            return
+        await trio.sleep(POLL_SECONDS)
 
 
 async def _plan_drain(cluster: Cluster, node: LiveNode, printer: Printer) -> list[Move]:
@@ -261,28 +277,33 @@ def _check_can_forget(cluster: Cluster, lost: Unreachable) -> None:
         )
 
 
-async def _check_owes_nothing(cluster: Cluster, node: LiveNode | Unreachable) -> None:
-    """Raise CliError if a node without slots may have data that no other running node has.
+async def _check_owes_nothing(
+    cluster: Cluster, node: LiveNode | Unreachable, printer: Printer, *, force: bool
+) -> None:
+    """Refuse to remove a node without slots that may have data that no other running node has.
 
     An unreachable replica may go, unless it may be a primary by now. It keeps its files, and its primary
     may be waiting for that decision.
     """
+
+    def refuse(loss: str, remedy: str) -> None:
+        refuse_unless_forced(printer, [f"Node {node.address} {loss}."], remedy, force=force)
+
     if _has_open_slots(cluster.view, node.entry.id):
-        raise CliError(
-            f"Node {node.address} takes part in an unfinished reshard, and may have some of its keys. "
-            f"Make sure that it runs, run `shoal fix`, and try again. {_FORCE_ADVICE}"
+        refuse(
+            "takes part in an unfinished reshard, and may have some of its keys",
+            "Make sure that it runs, run `shoal fix`, and try again.",
         )
-    if isinstance(node, Unreachable) and node.entry.id in possible_winners(await read_states(cluster)):
-        raise CliError(
-            f"Node {node.address} may have won an election, and then has the newest copy of its shard. "
-            f"Start it, and try again. {_FORCE_ADVICE}"
-        )
-    if isinstance(node, Unreachable) or node.entry.is_primary:
-        return
-    if problem := await _why_primary_may_lack_data(cluster, node):
-        raise CliError(
-            f"Node {node.address} may have the newest or only copy of its shard, because {problem}. "
-            f"Try again when that shard has a working primary. {_FORCE_ADVICE}"
+    if isinstance(node, Unreachable):
+        if node.entry.id in possible_winners(await read_states(cluster)):
+            refuse(
+                "may have won an election, and then has the newest copy of its shard",
+                "Start it, and try again.",
+            )
+    elif not node.entry.is_primary and (problem := await _why_primary_may_lack_data(cluster, node)):
+        refuse(
+            f"may have the newest or only copy of its shard, because {problem}",
+            "Try again when that shard has a working primary.",
         )
 
 

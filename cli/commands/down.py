@@ -35,11 +35,13 @@ async def run_down(server: LocalServer, printer: Printer, *, port: int | None, d
         kept = delete_cluster(directory, cluster) if delete else []
     take_inventory()  # drops the entries of the index that are no longer needed
     if killed:
-        printer.warning(
-            f"Killed {count(killed, 'node')} that neither stopped within {STOP_TIMEOUT:g} s nor saved data."
+        printer.loss(
+            f"Killed {count(killed, 'node')} that neither stopped within {STOP_TIMEOUT:g} s nor saved data. "
+            "Unsaved writes are lost.",
+            is_accepted=delete,
         )
     stopped = f"the server on port {cluster.ports[0]}" if cluster.standalone else count(len(alive), "node")
-    printer.ok(f"Stopped {stopped}." if alive else "No node was running.")
+    printer.result(f"Stopped {stopped}." if alive else "No node was running.")
     for address in unmanaged:
         printer.warning(f"Node {address} was left as it is, because shoal up did not start it.")
     if delete:

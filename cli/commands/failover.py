@@ -110,7 +110,7 @@ async def _plan(
     await _require_possible(cluster, replica, primary, mode)
     printer.step(f"Promoting {replica.address} in place of {_name_of(primary)}")
     if mode is not Mode.NORMAL:
-        printer.warning(f"With --{mode}, writes that the replica has not received may be lost.")
+        printer.loss(f"With --{mode}, writes that the replica has not received are lost.", is_accepted=True)
     await warn_of_plan(cluster, with_failover(cluster.view, replica.id), printer)
     return replica, primary
 

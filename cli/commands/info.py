@@ -57,8 +57,7 @@ def _report_standalone(node: StandaloneNode, printer: Printer) -> None:
     if node.info.get("loading") == "1":
         printer.error("It is still loading its data.")
     total = sum(node.keys.values())
-    show = printer.line if printer.errors else printer.ok
-    show(f"{count(total, 'key')} in {count(len(node.keys), 'database')}." if total else "No keys.")
+    printer.result(f"{count(total, 'key')} in {count(len(node.keys), 'database')}." if total else "No keys.")
     printer.document(
         {
             "mode": "standalone",

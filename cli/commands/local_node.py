@@ -57,7 +57,7 @@ async def run_on_node(
             await kill_processes([process])
         else:
             await _set_paused(process, address, is_paused=action == "pause")
-    printer.ok(done)
+    printer.result(done)
     printer.document({"address": str(address), "pid": process.pid})
 
 
@@ -133,7 +133,7 @@ def _is_running(cluster: LocalCluster, port: int) -> bool:
 
 async def _stop(directory: Path, process: ProcessIdentity, printer: Printer) -> None:
     if await stop_processes(directory, [process]):
-        printer.warning("The node neither stopped nor saved data, and was killed.")
+        printer.error("The node neither stopped nor saved data, and was killed. Unsaved writes are lost.")
 
 
 async def _set_paused(process: ProcessIdentity, address: Address, *, is_paused: bool) -> None:

@@ -11,7 +11,7 @@ from shoal.cli.console.wording import count
 from shoal.cli.diagnosis.plans import warn_of_plan
 from shoal.cli.errors import CliError
 from shoal.cli.local.journal import Journal
-from shoal.cli.migration.capacity import require_durable_replicas, warn_if_too_large
+from shoal.cli.migration.capacity import require_durable_replicas, require_room
 from shoal.cli.migration.key_mover import MigrateOptions
 from shoal.cli.migration.plan_display import show_moves
 from shoal.cli.migration.plan_runner import move_slots, report_dry_run
@@ -48,6 +48,7 @@ async def run_rebalance(
     by: str,
     simulate: bool,
     yes: bool = False,
+    force: bool = False,
 ) -> None:
     """Move the fewest slots that give every primary its share of the slots, keys or bytes.
 
@@ -80,7 +81,7 @@ async def run_rebalance(
         warn_of_emptied_primaries(view, moves, printer)
         ends_single_shard = check_may_split(view, printer)
         await require_durable_replicas(cluster, moves, printer, dry_run=simulate)
-        await warn_if_too_large(cluster, moves, printer)
+        await require_room(cluster, moves, printer, force=force)
         await warn_of_plan(cluster, with_moves(view, moves), printer)
         if simulate:
             report_dry_run(moves, printer)
@@ -90,7 +91,7 @@ async def run_rebalance(
             return
         journal.save(encode_plan(view, moves))
         with journal.kept_alive():
-            printer.document(await move_slots(cluster, moves, printer, options))
+            printer.document(await move_slots(cluster, moves, printer, options, force=force))
         journal.delete()
 
 

@@ -12,7 +12,7 @@ from shoal.cli.console.wording import count
 from shoal.cli.diagnosis.plans import warn_of_plan
 from shoal.cli.errors import CliError
 from shoal.cli.local.journal import Journal
-from shoal.cli.migration.capacity import require_durable_replicas, warn_if_too_large
+from shoal.cli.migration.capacity import require_durable_replicas, require_room
 from shoal.cli.migration.key_mover import MigrateOptions
 from shoal.cli.migration.plan_display import show_moves
 from shoal.cli.migration.plan_runner import move_slots, report_dry_run
@@ -59,6 +59,7 @@ async def run_reshard(
     databases: Sequence[int] = (),
     dry_run: bool,
     yes: bool,
+    force: bool,
 ) -> None:
     """Move `count` slots, those in `ranges`, or those that take `databases` along, to one node."""
     async with open_cluster(seed, credentials) as cluster:
@@ -97,7 +98,7 @@ async def run_reshard(
             return
         check_may_split(view, printer)
         await require_durable_replicas(cluster, moves, printer, dry_run=dry_run)
-        await warn_if_too_large(cluster, moves, printer)
+        await require_room(cluster, moves, printer, force=force)
         await warn_of_plan(cluster, with_moves(view, moves), printer)
         if dry_run:
             report_dry_run(moves, printer)
@@ -108,7 +109,7 @@ async def run_reshard(
         if not ranges:  # named slots need no journal
             journal.save(encode_plan(view, moves))
         with journal.kept_alive():
-            printer.document(await move_slots(cluster, moves, printer, options))
+            printer.document(await move_slots(cluster, moves, printer, options, force=force))
         journal.delete()
 
 

@@ -30,7 +30,7 @@ from shoal.cli.local.single_nodes import discard_node, require_growable, unused_
 from shoal.cli.local.startup import when_ready
 from shoal.cli.local.state import LocalCluster, locked, require_state, save_state
 from shoal.cli.local.voting import let_replicas_vote, majority_warnings
-from shoal.cli.migration.capacity import warn_if_too_large
+from shoal.cli.migration.capacity import require_room
 from shoal.cli.migration.key_mover import MigrateOptions
 from shoal.cli.migration.plan_runner import move_slots
 from shoal.cli.migration.preparation import require_movable, resumed_moves
@@ -44,7 +44,6 @@ from shoal.cli.topology.readiness import SERVING_TIMEOUT, read_state
 from shoal.cli.topology.single_shard import check_may_split
 from shoal.cli.topology.slot_plans import plan_rebalance
 from shoal.cli.topology.views import LiveNode, Topology
-from shoal.cluster.plans import Move
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,12 +75,13 @@ async def run_scale(
     primaries: int | None,
     replicas: int | None,
     yes: bool,
+    force: bool,
 ) -> None:
     """Give the cluster this shape. Slots move only if `primaries` is given."""
     with locked(directory):
         local = require_state(directory)
         _require_scalable(directory, local)
-        scaler = Scaler(directory, credentials, printer, options, yes)
+        scaler = Scaler(directory, credentials, printer, options, force)
         replicas = local.replicas if replicas is None else replicas
         async with scaler.open() as cluster:
             view = cluster.view
@@ -136,7 +136,7 @@ def _removal_advice(local: LocalCluster, port: int) -> list[str]:
 
 
 def _report(local: LocalCluster, view: Topology, printer: Printer) -> None:
-    printer.ok(
+    printer.result(
         f"The cluster has {count(local.primaries, 'shard')} with {count(local.replicas, 'replica')} each."
     )
     described = print_nodes(local, sorted(view.nodes, key=lambda node: node.address.port), printer)
@@ -153,7 +153,7 @@ class Scaler:
     credentials: Credentials
     printer: Printer
     options: MigrateOptions
-    yes: bool
+    force: bool
 
     def open(self) -> AbstractAsyncContextManager[Cluster]:
         return open_cluster(seed_addresses(require_state(self.directory))[0], self.credentials)
@@ -171,7 +171,7 @@ class Scaler:
             with self._quietly() as quiet:
                 moves = resumed_moves(await require_movable(cluster, quiet))
             if moves:
-                await move_slots(cluster, moves, self.printer, self.options)
+                await move_slots(cluster, moves, self.printer, self.options, force=self.force)
 
     async def grow(self, primaries: int, replicas: int) -> None:
         for _ in range(primaries - len(await self._shards())):
@@ -193,7 +193,7 @@ class Scaler:
             moves = plan_rebalance({each: cluster.view.find(each).slots for each in weights}, weights, 1)
             if not moves:
                 return
-            await self._require_room(cluster, moves)
+            await require_room(cluster, moves, self.printer, force=self.force)
             for line in moving_databases(cluster.view, moves):
                 self.printer.line(line)
             for node in (node for shard in leaving for node in (shard.primary, *shard.replicas)):
@@ -201,7 +201,7 @@ class Scaler:
                 await cluster.connection(node.id).call(
                     "CONFIG", "SET", "cluster-allow-replica-migration", "no"
                 )
-            await move_slots(cluster, moves, self.printer, self.options)
+            await move_slots(cluster, moves, self.printer, self.options, force=self.force)
 
     async def shrink(self, primaries: int, replicas: int) -> None:
         """Remove the surplus shards, which must have no slots, and then the surplus replicas."""
@@ -228,13 +228,6 @@ class Scaler:
         async with self.open() as cluster:
             links = [cluster.connection(node.id) for node in cluster.view.nodes]
             await let_replicas_vote(self.directory, require_state(self.directory), links)
-
-    async def _require_room(self, cluster: Cluster, moves: Sequence[Move]) -> None:
-        """Raise CliError if the moves could cause evictions, unless --yes was given."""
-        earlier = len(self.printer.warnings)
-        await warn_if_too_large(cluster, moves, self.printer)
-        if self.printer.warnings[earlier:] and not self.yes:
-            raise CliError("keys could be lost; raise maxmemory, or add --yes to move the slots anyway")
 
     async def _shards(self) -> list[Shard]:
         async with self.open() as cluster:
@@ -276,6 +269,8 @@ class Scaler:
                 deletes_files=True,
             )
             await discard_node(self.directory, node.address.port)
+        for text in quiet.errors:  # its warnings are about shapes on the way
+            self.printer.error(text)
 
     async def _promote_oldest(self) -> None:
         """Make the first node of the cluster a primary, so that it stays when all replicas go."""

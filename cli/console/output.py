@@ -99,6 +99,11 @@ class Printer:
     def ok(self, text: str) -> None:
         self.line(f"[OK] {text}", _GREEN)
 
+    def result(self, text: str) -> None:
+        """Print what the command has done. It is marked as OK only if nothing has failed."""
+        show = self.line if self.errors else self.ok
+        show(text)
+
     def warning(self, text: str) -> None:
         """Point out a risk or a surprise. Missing, stale, revived or evicted data is a `loss` instead."""
         self.warnings.append(text)

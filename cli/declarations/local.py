@@ -25,6 +25,7 @@ from shoal.cli.console.terminal import print_stderr
 from shoal.cli.declarations.command import Command, Subparsers, Work, bind_options
 from shoal.cli.declarations.shared_options import (
     add_emulate_option,
+    add_force,
     add_move_options,
     add_option,
     migrate_options,
@@ -316,7 +317,8 @@ class Scale(Command):
         add_option(
             parser, "replicas", type=natural, help="replicas of each primary (default: the last value)"
         )
-        add_option(parser, "yes", action="store_true", help="go on despite a warning")
+        add_option(parser, "yes", action="store_true", help="do not ask before splitting a single shard")
+        add_force(parser, "move the slots even if their target must evict keys")
         add_move_options(parser)
         _add_port(parser)
         _add_directory(parser)

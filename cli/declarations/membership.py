@@ -18,7 +18,13 @@ from shoal.cli.console.argument_values import (
 )
 from shoal.cli.console.output import Printer
 from shoal.cli.declarations.command import Command, Work, bind_options
-from shoal.cli.declarations.shared_options import add_move_options, add_option, add_seed, migrate_options
+from shoal.cli.declarations.shared_options import (
+    add_force,
+    add_move_options,
+    add_option,
+    add_seed,
+    migrate_options,
+)
 from shoal.cli.errors import CliError
 from shoal.cli.network.addresses import parse_seeds
 
@@ -120,9 +126,7 @@ class DelNode(Command):
         parser.add_argument("node", metavar="NODE", help="id or address of the node to remove")
         add_option(parser, "dry-run", action="store_true", help="show the moves without making them")
         add_option(parser, "yes", action="store_true", help="do not ask before moving slots")
-        parser.add_argument(
-            "--force", action="store_true", help="remove it even if no other node has its data"
-        )
+        add_force(parser, "remove it even if no other node has its data, or others must evict keys")
         add_move_options(parser)
 
     def bind(self, options: Namespace, credentials: Credentials, printer: Printer) -> Work:

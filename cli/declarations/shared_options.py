@@ -26,6 +26,11 @@ def add_option(parser: argparse.ArgumentParser, *names: str, **settings: object)
     parser.add_argument(*spellings, **settings)  # type: ignore[arg-type]
 
 
+def add_force(parser: argparse.ArgumentParser, help_text: str) -> None:
+    """Add the option that accepts a loss of data, which the command would otherwise refuse."""
+    add_option(parser, "force", action="store_true", help=help_text)
+
+
 def add_seed(parser: argparse.ArgumentParser, *, alone: bool = True) -> None:
     """Add the seed argument. It may be several words if it is the only positional argument (`alone`)."""
     help_text = "any node, or several separated by commas; also -h HOST -p PORT; a port alone means this"

@@ -9,6 +9,7 @@ from shoal.cli.console.argument_values import percentage, ranges, slot_amount, w
 from shoal.cli.console.output import Printer
 from shoal.cli.declarations.command import Command, Work, bind_options
 from shoal.cli.declarations.shared_options import (
+    add_force,
     add_move_options,
     add_option,
     add_seed,
@@ -42,6 +43,7 @@ class Reshard(Command):
         )
         add_option(parser, "dry-run", action="store_true", help="show the moves without making them")
         add_option(parser, "yes", action="store_true", help="do not ask")
+        add_force(parser, "move the slots even if their target must evict keys")
         add_move_options(parser)
 
     def bind(self, options: Namespace, credentials: Credentials, printer: Printer) -> Work:
@@ -104,6 +106,7 @@ class Rebalance(Command):
             parser, "simulate", "dry-run", action="store_true", help="show the moves without making them"
         )
         add_option(parser, "yes", action="store_true", help="do not ask before splitting a single shard")
+        add_force(parser, "move the slots even if their target must evict keys")
         add_move_options(parser)
 
     def bind(self, options: Namespace, credentials: Credentials, printer: Printer) -> Work:

@@ -38,7 +38,7 @@ async def _move_slots(login: Credentials, port: int, target_id: str, slots: Sequ
         moves = plan_named_slots(owned, cluster.view.find_primary(target_id).id, slots)
         printer = Printer(as_json=True, out=StringIO())
         if moves:
-            await move_slots(cluster, moves, printer, MigrateOptions())
+            await move_slots(cluster, moves, printer, MigrateOptions(), force=True)
         if printer.errors:
             raise Error("; ".join(printer.errors))
 

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
+from contextlib import suppress
 from typing import NamedTuple
 
-from shoal.cli.console.output import Printer
+from shoal.cli.console.output import Printer, refuse_unless_forced
 from shoal.cli.console.wording import count
-from shoal.cli.errors import CliError, ReplyError
+from shoal.cli.errors import CliError, ReplyError, UnavailableError
 from shoal.cli.network.client import Client
 from shoal.cli.topology.discovery import Cluster, expect_text, read_info
 from shoal.cli.topology.info_fields import needed_replicas, parse_info
@@ -49,29 +50,59 @@ async def require_durable_replicas(
             printer.warning(f"{problem}. {advice}")
 
 
-async def warn_if_too_large(cluster: Cluster, moves: Sequence[Move], printer: Printer) -> None:
-    """Warn of each target that the moves would push above its `maxmemory`.
+async def require_room(cluster: Cluster, moves: Sequence[Move], printer: Printer, *, force: bool) -> None:
+    """Refuse moves that would push a target above its `maxmemory`, unless forced. The sizes are estimates."""
+    try:
+        shortages = await _find_shortages(cluster, moves)
+    except ReplyError as error:
+        if all([await _never_evicts(cluster.connection(move.target)) for move in moves]):
+            return
+        shortages = [f"Cannot tell whether the slots will fit without evicting keys: {error}."]
+        remedy = "Use a user who may send that command."
+    else:
+        remedy = "Raise maxmemory there, or move fewer slots."
+    refuse_unless_forced(printer, shortages, remedy, force=force)
 
-    The sizes are estimates, and a cache may be meant to evict. So this never refuses a plan.
+
+async def _never_evicts(node: Client) -> bool:
+    limit, policy = await node.call_many(
+        [("CONFIG", "GET", "maxmemory"), ("CONFIG", "GET", "maxmemory-policy")]
+    )
+    return limit == [b"maxmemory", b"0"] or policy == [b"maxmemory-policy", b"noeviction"]
+
+
+async def _find_shortages(cluster: Cluster, moves: Sequence[Move]) -> list[str]:
+    """Describe each target that lacks room. Raises ReplyError.
 
     It asks one node at a time. A refusal would cancel concurrent calls, and break connections that we need.
     """
     node_ids = sorted({node_id for move in moves for node_id in (move.source, move.target)})
-    try:
-        memories = {node_id: await read_memory(cluster.connection(node_id)) for node_id in node_ids}
-        for target, memory in memories.items():
-            arriving = [move for move in moves if move.target == target]
-            at_most = sum(memories[source].used for source in {move.source for move in arriving})
-            may_overflow = 0 < memory.limit < memory.used + at_most
-            if not (arriving and may_overflow):
-                continue
-            added = await _size_of(cluster, arriving)
-            kept = memory.used - await _size_of(cluster, [move for move in moves if move.source == target])
-            if added and kept + added > memory.limit:
-                address = cluster.view.find(target).address
-                printer.warning(f"The slots will not fit on {address}: {_explain(memory, added)}")
-    except ReplyError as error:
-        printer.warning(f"Cannot tell whether the slots will fit: {error}")
+    memories = {node_id: await read_memory(cluster.connection(node_id)) for node_id in node_ids}
+    shortages = []
+    for target, memory in memories.items():
+        arriving = [move for move in moves if move.target == target]
+        at_most = sum(memories[source].used for source in {move.source for move in arriving})
+        may_overflow = 0 < memory.limit < memory.used + at_most
+        if not (arriving and may_overflow):
+            continue
+        added = await _size_of(cluster, arriving)
+        kept = memory.used - await _size_of(cluster, [move for move in moves if move.source == target])
+        if added and kept + added > memory.limit:
+            address = cluster.view.find(target).address
+            shortages.append(f"The slots will not fit on {address}: {_explain(memory, added)}")
+    return shortages
+
+
+async def read_evictions(cluster: Cluster, node_ids: Collection[str]) -> dict[str, int]:
+    """Return how many keys each of these nodes has evicted so far. One that does not tell is left out."""
+    evictions = {}
+    for node in cluster.view.nodes:
+        if node.id in node_ids:
+            with suppress(UnavailableError):
+                evicted = (await read_info(cluster.connection(node.id), "stats")).get("evicted_keys", "")
+                if evicted.isdecimal():
+                    evictions[node.id] = int(evicted)
+    return evictions
 
 
 async def read_memory(node: Client) -> Memory:
@@ -97,7 +128,7 @@ def _explain(memory: Memory, added: int) -> str:
         outcome = "It will evict keys to make room"
     return (
         f"they take about {megabytes(added)}, and it uses {megabytes(memory.used)} of"
-        f" {megabytes(memory.limit)}. {outcome}. Raise its maxmemory, or move fewer slots."
+        f" {megabytes(memory.limit)}. {outcome}."
     )
 
 

@@ -12,6 +12,7 @@ from shoal.cli.console.output import Json, Printer
 from shoal.cli.console.terminal import print_stderr
 from shoal.cli.console.wording import count
 from shoal.cli.errors import ReplyError, UnavailableError
+from shoal.cli.migration.capacity import read_evictions
 from shoal.cli.migration.key_mover import MigrateOptions
 from shoal.cli.migration.progress import progress_for
 from shoal.cli.migration.slot_mover import SlotMover
@@ -39,9 +40,10 @@ def report_dry_run(moves: Sequence[Move], printer: Printer) -> None:
 
 @trio.lowlevel.enable_ki_protection  # Ctrl-C takes effect at an await, so no call is left half done
 async def move_slots(
-    cluster: Cluster, moves: Sequence[Move], printer: Printer, options: MigrateOptions
+    cluster: Cluster, moves: Sequence[Move], printer: Printer, options: MigrateOptions, *, force: bool = False
 ) -> dict[str, Json]:
-    """Run all moves, print a summary, and return the fields for `--json`."""
+    """Run all moves, print a summary, and return the fields for `--json`. `force` accepts evictions."""
+    evicted_before = await read_evictions(cluster, {move.target for move in moves})
     started = time.monotonic()
     runner = PlanRunner(cluster, printer, options)
     await runner.execute(moves)
@@ -51,9 +53,13 @@ async def move_slots(
     lost = runner.taken_by_others(moves)
     if lost:
         _report_taken(cluster.view, lost, printer)
+    for target, total in (await read_evictions(cluster, evicted_before)).items():
+        if (evicted := total - evicted_before[target]) > 0:
+            address = cluster.view.find(target).address
+            printer.loss(f"{address} evicted {count(evicted, 'key')} meanwhile.", is_accepted=force)
     keys = await runner.count_moved_keys(moves)
     with_keys = "" if keys is None else f" with {count(keys, 'key')}"
-    printer.ok(f"Moved {count(runner.slots_moved, 'slot')}{with_keys} in {seconds:.1f} s.")
+    printer.result(f"Moved {count(runner.slots_moved, 'slot')}{with_keys} in {seconds:.1f} s.")
     return {
         "moved_slots": runner.slots_moved,
         "moved_keys": runner.keys_moved if keys is None else keys,

@@ -145,7 +145,7 @@ def test_slots_do_not_move_to_a_cache_that_would_evict_for_them(local):
     local.succeeds("up", "--detach", "--primaries", 2, "--replicas", 0, *cache)
     for index, key in enumerate("ba"):
         ask(local.address(index), "SET", key, "x" * 2_000_000)
-    assert "keys could be lost" in local.fails("scale", "--primaries", 1)
+    assert "will not fit" in local.fails("scale", "--primaries", 1, "--yes")
     assert [ask(local.address(index), "DBSIZE") for index in (0, 1)] == [1, 1]
 
 

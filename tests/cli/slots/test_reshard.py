@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import signal
 import subprocess
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -39,7 +40,7 @@ def test_one_slot_with_many_keys_moves_in_batches(cluster: list[str]) -> None:
     assert read(cluster[2], keys)
 
 
-def test_a_plan_warns_if_the_slots_will_not_fit(cluster: list[str]) -> None:
+def test_a_plan_is_refused_if_the_slots_will_not_fit(cluster: list[str]) -> None:
     fill(cluster[0], keys_in_slots(range(2), 50), size=4000)  # about 2 MB in each slot
     plans = [
         ("reshard", cluster[0], "--to", cluster[1], "--ranges", "0-1", "--dry-run"),
@@ -54,8 +55,32 @@ def test_a_plan_warns_if_the_slots_will_not_fit(cluster: list[str]) -> None:
             node.config_set("maxmemory", used + 1_000_000)
     for plan in plans:
         done = shoal(*plan)
-        assert done.status == 0
-        assert "[WARNING] The slots will not fit on" in done.out and "The move will fail" in done.out
+        assert done.status == 1
+        assert "[ERR] The slots will not fit on" in done.err and "The move will fail" in done.err
+
+
+def test_slots_move_to_a_cache_that_must_evict_only_with_force(cluster: list[str], monkeypatch) -> None:
+    def keys() -> int:
+        return sum(ask(node, "DBSIZE") for node in cluster)
+
+    fill(cluster[0], keys_in_slots(range(2), 25), size=4000)
+    fill(cluster[1], keys_in_slots(range(6000, 6004), 25), size=4000)
+    with client(cluster[1]) as target:
+        target.config_set("maxmemory-policy", "allkeys-lru")
+        target.config_set("maxmemory", target.info("memory")["used_memory"] + 400_000)
+    before = keys()
+    move = ("reshard", cluster[0], "--to", cluster[1], "--yes", "--ranges")
+    refused = shoal(*move, "0")
+    assert (refused.status, "It will evict keys" in refused.err, keys()) == (1, True, before)
+
+    forced = shoal(*move, "0", "--force", "--json")
+    predicted, counted = forced.document["accepted_losses"]
+    assert (forced.status, "will not fit" in predicted, "evicted" in counted) == (0, True, True)
+
+    monkeypatch.setattr("shoal.cli.migration.capacity._size_of", AsyncMock(return_value=0))
+    underestimated = shoal(*move, "1")
+    assert underestimated.status == 1
+    assert f"[ERR] {cluster[1]} evicted" in underestimated.out
 
 
 def test_repeating_a_reshard_of_named_slots_moves_nothing(cluster: list[str]) -> None:

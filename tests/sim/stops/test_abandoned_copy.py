@@ -2,6 +2,7 @@
 
 import pytest
 
+from shoal.cli.errors import CliError
 from tests.sim.nodes.cluster import Cluster, tag_of
 from tests.sim.nodes.tool import run_tool
 
@@ -108,12 +109,14 @@ def test_a_crashed_primary_that_has_synced_leaves_without_a_report():
     assert not reports_at_reset(cluster, former)
 
 
-@pytest.mark.parametrize(("ending", "warning"), [("crash", REPORT), ("clean stop", "could not be compared")])
-def test_del_node_warns_of_a_node_that_has_not_synced(ending, warning):
+@pytest.mark.parametrize(("ending", "loss"), [("crash", REPORT), ("clean stop", "is not in sync")])
+def test_del_node_removes_a_node_that_has_not_synced_only_with_force(ending, loss):
     cluster, former, successor = with_former_primary(ending)
-    status, document = run_tool(cluster, "del-node", former.id, first=successor)
+    with pytest.raises(CliError, match="is not in sync"):
+        run_tool(cluster, "del-node", former.id, first=successor)
+    status, document = run_tool(cluster, "del-node", former.id, "--force", first=successor)
     assert status == 0
-    assert warning in document["warnings"][-1]
+    assert loss in document["accepted_losses"][-1]
 
 
 def test_del_node_warns_of_no_loss_for_a_replica_in_sync():

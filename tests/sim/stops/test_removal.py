@@ -16,8 +16,9 @@ def with_key(**directives):
 
 def assert_needs_force(cluster, node, reason):
     seed = cluster.shards[-1][0]
-    with pytest.raises(CliError, match=f"{reason}.*--force"):
+    with pytest.raises(CliError, match=reason) as refusal:
         run_tool(cluster, "del-node", node.id, first=seed)
+    assert "--force" in refusal.value.details[-1]
     assert node.id in seed.view.nodes
     assert run_tool(cluster, "del-node", node.id, "--force", first=seed)[0] == 0
     assert node.id not in seed.view.nodes
