@@ -42,5 +42,3 @@ class ShardQuery:
     """Whether the shards answer in steps. Other queries then do not wait behind it."""
     is_patient: bool = False
     """Whether the time is extended for shards that are at work on their answers, unless they seem to fail."""
-    former: tuple[str, Sequence[bytes]] | None = None
-    """The error with which an earlier release refuses `command`, and the command that such a shard gets."""

@@ -33,10 +33,8 @@ class Plan:
     Requests share it, so none may change it or run its stages. See `pipeline.instances`.
     """
 
-    def __init__(self, options: AggregateOptions, provided: list[bytes], is_ranked: bool) -> None:
+    def __init__(self, options: AggregateOptions, is_ranked: bool) -> None:
         self.options = options
-        self.provided = provided
-        """The columns that the query computes, and that stages can name."""
         self.score_names = [SCORE] * options.adds_scores + [ROW_SCORE] * options.with_scores
         row_stages = list(takewhile(lambda stage: not isinstance(stage, Group | Arrange), options.stages))
         following = next(iter(options.stages[len(row_stages) :]), None)
@@ -69,7 +67,7 @@ def plan_for(
     provided = distance_names + [SCORE] * options.adds_scores
     limit_aggregation(max_rows, options)
     options.resolve(definition, provided)
-    plan = Plan(options, provided, is_ranked)
+    plan = Plan(options, is_ranked)
     if sum(map(len, distance_names)) <= MAX_NAME_BYTES:
         if len(parsed.plans) >= MAX_PLANS_PER_SHAPE:
             del parsed.plans[next(iter(parsed.plans))]

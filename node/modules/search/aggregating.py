@@ -25,10 +25,10 @@ from shoal.node.modules.search.aggregation.grouping import Group, Subtotals
 from shoal.node.modules.search.aggregation.pipeline import Stage, instances, run_stages, total_after
 from shoal.node.modules.search.aggregation.sorting import Arrange
 from shoal.node.modules.search.aggregation.values import Value
-from shoal.node.modules.search.cluster.rows import Answer, FormerAnswer, read_answer, unpacked
+from shoal.node.modules.search.cluster.rows import Answer, unpacked
 from shoal.node.modules.search.index.parts import Ids
 from shoal.node.modules.search.matching import QueryRequest, find_matches
-from shoal.node.modules.search.rows.loading import EVERYTHING, Loader
+from shoal.node.modules.search.rows.loading import Loader
 from shoal.node.modules.search.rows.reading import Reader
 from shoal.node.modules.search.rows.row_limits import check_offsets
 from shoal.node.modules.search.schema.catalog import Catalog, entry_to_query, is_spread
@@ -78,8 +78,6 @@ class Aggregation(QueryRequest):
 
     part: ClassVar[bytes] = b"AGGREGATE-PART"
     """The word in FT._SHARD."""
-    former_part: ClassVar[bytes | None] = b"FT.AGGREGATE"
-    """That of a node of an earlier release, which exchanges a `FormerAnswer`."""
     has_bare_rows = False
     """Whether a row is only its fields in RESP3 too."""
 
@@ -212,20 +210,18 @@ class Aggregation(QueryRequest):
 
     # --- this node's documents ---------------------------------------------------------------------
 
-    def own_rows(
-        self, set_aside: list[bytes], *, oldest_first: bool, chooses: bool = True, units: float = math.inf
-    ) -> Stream:
+    def own_rows(self, set_aside: list[bytes], *, oldest_first: bool, units: float = math.inf) -> Stream:
         """Match the query on this node, and yield the loaded rows. The matching precedes the first pause.
 
         `set_aside` gets the keys for another round: those that changed before they were read, and those that
-        were unread after `units` of work. With `chooses`, a SORTBY or LIMIT that is the first stage limits
-        which rows are loaded.
+        were unread after `units` of work. A SORTBY or LIMIT that is the first stage limits which rows are
+        loaded.
         """
         options = self.options
         reader = self._start_reading()
         reader.most_work = self.budget.work + units
         loader = Loader(self, options, reader.index, self._plan.feeds_groups)
-        first = self._next if isinstance(self._next, Arrange) and chooses and not self.leading else None
+        first = self._next if isinstance(self._next, Arrange) and not self.leading else None
         most = MAX_ROWS
         if first is not None and not first.keys and first.wanted is not None:
             most = max(first.wanted, 1)
@@ -288,14 +284,6 @@ class Aggregation(QueryRequest):
             return stage.run(rows, self.budget, gives_subtotals=True)
         return rows
 
-    def former_rows(self) -> Stream:
-        """Like `shard_rows`, for a node of an earlier release, which runs all stages itself."""
-        rows = self.own_rows([], oldest_first=True, chooses=False)
-        stage = self._next
-        if isinstance(stage, Arrange) and not stage.keys and not self.leading:
-            return Arrange(limit=stage.wanted).run(rows, self.budget)
-        return rows
-
     # --- all documents -----------------------------------------------------------------------------
 
     def rows(self) -> Stream:
@@ -308,7 +296,7 @@ class Aggregation(QueryRequest):
         In a cluster, each round yields an `Ask`, whose `answers` the consumer fills in before it resumes this
         generator. Without answers, the rows come from this node alone.
         """
-        answers: list[Answer | FormerAnswer] = []
+        answers: list[Answer] = []
         ask = Ask(())
         while True:
             if is_spread(self.call):
@@ -321,10 +309,11 @@ class Aggregation(QueryRequest):
                     yield from self._plan_rounds(set_aside)
             else:
                 self.is_complete &= ask.answers.is_complete
-                answers += (new := sorted(map(read_answer, ask.answers), key=lambda each: each.first_key))
+                new = sorted(map(Answer._make, ask.answers), key=lambda each: each.first_key)
+                answers += new
                 ask.answers.clear()
                 for answer in new:
-                    yield from self._plan_rounds(answer.set_aside if isinstance(answer, Answer) else [])
+                    yield from self._plan_rounds(answer.set_aside)
             # A paged cursor takes each round as it comes. Otherwise, the order depends on all rounds.
             if answers and (self._plan.is_paged or not self._rounds_left):
                 yield from self._merged(answers)
@@ -345,7 +334,7 @@ class Aggregation(QueryRequest):
             yield None
         set_aside.clear()
 
-    def _merged(self, answers: list[Answer | FormerAnswer]) -> Stream:
+    def _merged(self, answers: list[Answer]) -> Stream:
         """Return the rows of the shards' answers as one stream, and count their matches.
 
         KNN keeps only the nearest of all shards. Otherwise, the rows are sorted by age if their order shows.
@@ -360,24 +349,11 @@ class Aggregation(QueryRequest):
         self.matches += total
         return rows
 
-    def _answered(self, answers: list[Answer | FormerAnswer]) -> Stream:
-        """Yield the batches or subtotals in the answers, and empty the list.
-
-        A shard of an earlier release has not run the leading stages, so they run here.
-        """
-        options = self.options
+    def _answered(self, answers: list[Answer]) -> Stream:
+        """Yield the batches or subtotals in the answers, and empty the list."""
         are_subtotals = isinstance(self._next, Group) and self._next.has_subtotals
-        names = [
-            *self._plan.provided,
-            *options.loads,
-            *[EVERYTHING] * (options.loads_all and not options.is_grouped),
-        ]
         while answers:
             answer = answers.pop(0)
-            if isinstance(answer, FormerAnswer):
-                self.shard_profiles.append({b"Matches": answer.total})
-                yield from self.through(self.leading, self._paid(answer.batches(names)))
-                continue
             self.shard_profiles.append(answer.profile)
             batches = (unpacked(answer.batches.pop(0)) for _ in range(len(answer.batches)))
             for batch in self._paid(batches):

@@ -10,12 +10,12 @@ from collections.abc import Callable
 from functools import partial
 
 from shoal.node.modules.search.aggregating import Aggregation
-from shoal.node.modules.search.cluster.parts import PART, answer_at_once, answer_in_steps
-from shoal.node.modules.search.cluster.queries import InSteps, ask_shards, check_caught_up, check_version
+from shoal.node.modules.search.cluster.parts import PART, answer_in_steps
+from shoal.node.modules.search.cluster.queries import ask_shards, check_caught_up, check_version
 from shoal.node.modules.search.hybrid.running import Hybrid, answer_hybrid
 from shoal.node.modules.search.info import info_part, merge_info
 from shoal.node.modules.search.pausing import with_pauses
-from shoal.node.modules.search.profiling import ProfiledAggregation, answer_profiled, profile_at_once
+from shoal.node.modules.search.profiling import ProfiledAggregation, answer_profiled, profile_search
 from shoal.node.modules.search.query.explain import Explainer
 from shoal.node.modules.search.rows.paging import Pager
 from shoal.node.modules.search.schema.catalog import (
@@ -48,9 +48,7 @@ def _attempt(call: Call, search: Search) -> Reply:
     part = partial(search.part, call)
     merge = partial(search.merge, call)
     command = (b"FT.SEARCH", *search.words)
-    # The shards may pause too. None says that one of an earlier release takes the same command.
-    in_steps = InSteps(None, search.timeout_ms)
-    return ask_shards(call, search.entry, command, part, merge, search.options, in_steps)
+    return ask_shards(call, search.entry, command, part, merge, search.options, search.timeout_ms)
 
 
 def ft_aggregate(call: Call, name: bytes, *words: bytes) -> Reply:
@@ -127,10 +125,9 @@ def ft_tagvals(call: Call, name: bytes, field: bytes) -> Reply:
 _ANY = range(1 << 32)
 _FOR_SHARDS: dict[bytes, tuple[Callable[..., Reply], range]] = {
     b"FT.SEARCH": (ft_search, _ANY),
-    b"FT.AGGREGATE": (answer_at_once, _ANY),
     PART: (answer_in_steps, _ANY),
     Hybrid.part: (answer_hybrid, _ANY),
-    b"FT.PROFILE": (profile_at_once, _ANY),
+    b"FT.PROFILE": (profile_search, _ANY),
     ProfiledAggregation.part: (answer_profiled, _ANY),
     b"FT.INFO": (ft_info, range(1)),
     b"FT.TAGVALS": (ft_tagvals, range(1, 2)),

@@ -16,7 +16,7 @@ from shoal.node.modules.search.aggregation.batches import Batch, Stream
 from shoal.node.modules.search.aggregation.grouping import Group
 from shoal.node.modules.search.aggregation.pipeline import Apply, Filter, Stage
 from shoal.node.modules.search.aggregation.sorting import Arrange
-from shoal.node.modules.search.cluster.parts import answer_in_steps, former_part
+from shoal.node.modules.search.cluster.parts import answer_in_steps
 from shoal.node.modules.search.cluster.queries import ask_shards
 from shoal.node.modules.search.matching import Matches, QueryRequest
 from shoal.node.modules.search.query.measuring import MeasuringPlanner, Meter
@@ -161,7 +161,7 @@ def ft_profile(call: Call, name: bytes, *arguments: bytes) -> Reply:
     """Run a search or an aggregation, and return its results with a profile of each shard."""
     kind, words = _profiled(arguments)
     if kind == b"SEARCH":
-        return profile_at_once(call, name, *arguments)
+        return profile_search(call, name, *arguments)
     started_ns = call.clock_ns()
     query = ProfiledAggregation(call, name, words)
 
@@ -186,29 +186,25 @@ def _profiled(arguments: Sequence[bytes]) -> tuple[bytes, Sequence[bytes]]:
     return kind, arguments[words.position :]
 
 
-def profile_at_once(call: Call, name: bytes, *arguments: bytes) -> Reply:
-    """Profile a query without pauses, and merge the shards' results and times.
-
-    That is the way of every search. Only a node of an earlier release asks for an aggregation in this way. It
-    merges the parts itself.
-    """
-    kind, words = _profiled(arguments)
+def profile_search(call: Call, name: bytes, *arguments: bytes) -> Reply:
+    """Profile a search without pauses, and merge the shards' results and times."""
+    _, words = _profiled(arguments)
     clock = call.clock_ns
     started_ns = clock()
-    request = _ProfiledSearch(call, name, words) if kind == b"SEARCH" else Aggregation(call, name, words)
+    request = _ProfiledSearch(call, name, words)
     parsing_ms = (clock() - started_ns) / 1e6
 
     def part() -> list[object]:
         """Return this shard's results, and its times."""
         start_ns = clock()
-        found = request.part(call) if isinstance(request, Search) else former_part(request)
+        found = request.part(call)
         total_ms = parsing_ms + (clock() - start_ns) / 1e6
         times = {b"Total profile time": total_ms, b"Parsing time": parsing_ms, b"Matches": found[0]}
-        return [found, times | request.trace.reply() if isinstance(request, _ProfiledSearch) else times]
+        return [found, times | request.trace.reply()]
 
     def merge(answers: Answers) -> Reply:
         parts = [found for found, _ in answers]
-        results = request.merge(call, parts) if isinstance(request, Search) else parts
+        results = request.merge(call, parts)
         return _with_profile(call, results, [times for _, times in answers], started_ns)
 
     return ask_shards(call, request.entry, (b"FT.PROFILE", *arguments), part, merge, request.options)

@@ -159,7 +159,7 @@ def test_a_transaction_and_a_script_drop_at_once(node):
 
 
 def test_a_node_that_does_not_know_the_start_and_the_end_accepts_them(node):
-    """An earlier release runs them like those of a client. An error could stop it."""
+    """A Redis replica runs them like those of a client. An error could stop it."""
     node.start_aof()
     begin(node)
     finish(node)

@@ -13,7 +13,6 @@ import pytest
 from shoal.type_kit.nodes import rest_of
 from tests.modules.search.support import Searcher
 from tests.processes.nodes import Node
-from tests.processes.releases import unpack_server
 from tests.support import peers
 
 ARCHIVE = Path(__file__).with_name("own_data.tar.gz")
@@ -118,9 +117,3 @@ def log_after_loading(command: tuple[str, ...], folder: Path) -> str:
 @peers.needs(peers.STACK88_SERVER)
 def test_redis_loads_the_keys_and_only_the_indexes_of_database_0(tmp_path):
     log_after_loading((str(peers.STACK88_SERVER),), tmp_path)
-
-
-@pytest.mark.processes
-def test_an_earlier_release_does_the_same_and_says_so(tmp_path):
-    log = log_after_loading(unpack_server("8cb61e9f", tmp_path), tmp_path)
-    assert all(f"skipping the data of the module type {name}" in log for name in ("ft_index0", "scdtype00"))

@@ -6,9 +6,7 @@ from array import array
 
 import pytest
 
-from shoal.node.modules.search import aggregating, commands, searching
-from shoal.node.modules.search.cluster import parts
-from shoal.node.modules.search.cluster.queries import version_words
+from shoal.node.modules.search import aggregating, searching
 from shoal.node.modules.search.query import progress
 from shoal.node.modules.search.schema.catalog import Catalog
 from shoal.node.server.jobs.stepping import Stepping
@@ -79,19 +77,9 @@ def expected_replies():
     return list(map(unordered, single("EXEC")))
 
 
-@pytest.mark.parametrize("older", [0, 1, 3])
-def test_the_reply_is_that_of_a_single_node_also_with_shards_of_an_earlier_release(monkeypatch, older):
+def test_the_reply_is_that_of_a_single_node():
     cluster = filled(size=SIZE)
     cluster.ask(cluster.nodes[0], *CREATE)
-    refusing = [node.server for node in cluster.nodes[:older]]
-
-    def answer(call, *arguments):
-        if call.server in refusing:
-            head = version_words(call, call.module_data(Catalog).entries[b"docs"])
-            return commands.ft_shard(call, *head, b"A WORD THAT IT DOES NOT KNOW")
-        return parts.answer_in_steps(call, *arguments)
-
-    monkeypatch.setitem(commands._FOR_SHARDS, parts.PART, (answer, range(1000)))
     replies = cluster.ask_all(cluster.nodes[2], [("FT.AGGREGATE", "docs", *each) for each in QUERIES])
     assert list(map(unordered, replies)) == expected_replies()
 

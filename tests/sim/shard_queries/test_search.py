@@ -266,12 +266,10 @@ def test_a_flush_drops_the_indexes_only_if_it_reaches_all_shards(flushed, pause_
     assert cluster.ask(primaries[0], *COUNT) == [len(primaries[2].server.keyspace)]
 
 
-@pytest.mark.parametrize("reason", ["created later", "has a document", "an older release"])
+@pytest.mark.parametrize("reason", ["created later", "has a document"])
 def test_an_index_outlives_a_slow_flush_of_all_shards(reason):
     cluster = filled((0, 0))
     first, second = (primary for primary, *_ in cluster.shards)
-    if reason == "an older release":
-        del second.server.table.entries[b"ft._flushed"]
     cluster.ask(first, *CREATE)
     cluster.ask(first, "FLUSHALL")
     wait_for(cluster, {"docs": 3})
@@ -283,20 +281,17 @@ def test_an_index_outlives_a_slow_flush_of_all_shards(reason):
     wait_for(cluster, {"docs": 3})
 
 
-@pytest.mark.parametrize("is_known", [True, False], ids=["this release", "an older release"])
-def test_an_index_can_be_created_again_right_after_a_slow_flush_of_all_shards(is_known):
+def test_an_index_can_be_created_again_right_after_a_slow_flush_of_all_shards():
     cluster = filled((0, 0))
     first, second = (primary for primary, *_ in cluster.shards)
-    if not is_known:
-        del second.server.table.entries[b"ft._flushed"]
     cluster.ask_all(first, [CREATE, ("FT.ALIASADD", "alias", "docs"), ("FLUSHALL",)])
     wait_for(cluster, {"docs": 3, "alias": "docs"})
     again = [("FT.CREATE", "docs", "SCHEMA", "n", "NUMERIC")]
     assert "already exists" in str(cluster.ask_all(first, again))
     first.server.keyspace.module_data[versions.Versions].next_comparison_ms += 2000
     cluster.ask(second, "FLUSHALL")
-    assert ("OK" if is_known else "already exists") in str(cluster.ask_all(first, again))
-    wait_for(cluster, {"docs": 1} if is_known else {"docs": 3, "alias": "docs"})
+    assert "OK" in str(cluster.ask_all(first, again))
+    wait_for(cluster, {"docs": 1})
 
 
 @pytest.mark.parametrize("shards", [1, 2])

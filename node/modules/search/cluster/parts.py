@@ -6,22 +6,17 @@ read, or did not fit a cursor's page. The other node asks for those again (`rows
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from typing import Any
 
-from shoal.node.modules.search.aggregate_options import KEY
 from shoal.node.modules.search.aggregating import Aggregation
-from shoal.node.modules.search.aggregation.batches import Batch, Stream, values_of
+from shoal.node.modules.search.aggregation.batches import Batch, Stream
 from shoal.node.modules.search.aggregation.output import Output, spliced
 from shoal.node.modules.search.aggregation.pipeline import total_after
 from shoal.node.modules.search.cluster.queries import ask_shards
-from shoal.node.modules.search.cluster.rows import Answer, FormerAnswer, former_rows, packed
+from shoal.node.modules.search.cluster.rows import Answer, packed
 from shoal.plugin import Call, Reply, Steps
 
 PART = Aggregation.part
-
-_KEYS = b"\0key"
-_ROW_BYTES = 400
 
 
 def answer_in_steps(call: Call, name: bytes, *words: bytes, kind: type[Aggregation] = Aggregation) -> Reply:
@@ -66,34 +61,3 @@ def _answer(query: Aggregation) -> Stream:
     yield from keys.write(set_aside)
     total = total_after(query.leading, query.found)
     yield Answer(total, query.first_key, keys.take(), query.profile(), batches.take_array(count))
-
-
-def former_part(query: Aggregation) -> list[Any]:
-    """Return this shard's rows as a `FormerAnswer`, for a node of an earlier release.
-
-    That cannot name keys for another round, so this runs without pauses.
-    """
-    # That answer has the key of each row. Other requests share the options, so add the load to a copy.
-    query.options = query.options.copied()
-    query.options.loads[_KEYS] = KEY
-    rows = list[dict[bytes, Any]]()
-    serials = list[int]()
-    keys = list[Any]()
-    try:
-        for batch in query.former_rows():
-            if type(batch) is Batch:
-                query.budget.hold(size := batch.size() + _ROW_BYTES * len(batch))
-                query.budget.spend(len(batch) * len(batch.columns), size)
-                keys += values_of(batch.columns.pop(_KEYS))
-                serials += batch.ranks.tolist()
-                rows += former_rows(batch)
-        return list(FormerAnswer(query.found, rows, serials, keys))
-    finally:
-        query.close()
-
-
-def answer_at_once(call: Call, name: bytes, *words: bytes) -> Reply:
-    """Answer the FT.AGGREGATE that a node of an earlier release sends to its shards."""
-    query = Aggregation(call, name, words)
-    command: Sequence[bytes] = b"FT.AGGREGATE", *words
-    return ask_shards(call, query.entry, command, lambda: former_part(query), list, query.options)

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from dataclasses import replace
-from typing import Any, NamedTuple
+from typing import Any
 
 from shoal.node.modules.search.cluster.versions import INDEX, Versions
 from shoal.node.modules.search.options import Options
@@ -20,18 +20,8 @@ NETWORK_MS = 500
 """How much longer than a query's TIMEOUT the shards are waited for."""
 
 _DEFAULTS = Options()
-_UNKNOWN_COMMAND = "Bad arguments for the command: Unknown argument"
 _SHORT_MS = 1000
 """A shard is always given longer than this to answer."""
-
-
-class InSteps(NamedTuple):
-    """Describes a query whose parts run in steps."""
-
-    former: Sequence[bytes] | None
-    """The command for a shard of an earlier release, if that needs another."""
-    timeout_ms: int
-    """From the query or the directive."""
 
 
 def ask_shards(
@@ -41,13 +31,16 @@ def ask_shards(
     part: Callable[[], Any],
     merge: Callable[[Answers], Reply],
     options: Options = _DEFAULTS,
-    in_steps: InSteps | None = None,
+    steps_timeout_ms: int | None = None,
 ) -> Reply:
     """Run a query on all shards, and return what `merge` makes of their answers.
 
     `part` computes this node's answer. The others get `command`, which lacks the name of the index, within
     FT._SHARD. If the index is not spread over shards, only `part` runs. Within FT._SHARD, this returns the
     result of `part` to the node that asks, and `merge` does not run.
+
+    A query whose parts run in steps passes its time limit, from TIMEOUT or the directive, as
+    `steps_timeout_ms`.
     """
     if not is_spread(call):
         return merge(Answers([part()]))
@@ -64,13 +57,11 @@ def ask_shards(
     timeout_ms = options.timeout_ms + NETWORK_MS if options.timeout_ms else 0
     allows_partial = options.allows_some_shards and not options.needs_all_shards
     query = ShardQuery((*head, *command), part, merge_and_warn, timeout_ms, allows_partial)
-    if in_steps is not None:
-        # A shard that refuses the command with this error is asked again in the former way.
-        former = None if in_steps.former is None else (_UNKNOWN_COMMAND, (*head, *in_steps.former))
+    if steps_timeout_ms is not None:
         # A query without a TIMEOUT of its own may take long, unless the directive sets a short limit.
         # `is_patient` extends the wait for shards that are still at work.
-        is_patient = not timeout_ms and not 0 < in_steps.timeout_ms <= _SHORT_MS
-        query = replace(query, may_be_long=True, is_patient=is_patient, former=former)
+        is_patient = not timeout_ms and not 0 < steps_timeout_ms <= _SHORT_MS
+        query = replace(query, may_be_long=True, is_patient=is_patient)
     return call.ask_shards(query)
 
 

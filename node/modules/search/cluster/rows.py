@@ -8,7 +8,6 @@ computed with as one thing, but appears in a reply as another text.
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator, Sequence
 from typing import Any, NamedTuple
 
 import numpy as np
@@ -17,12 +16,9 @@ from shoal.node.modules.search.aggregation.batches import (
     Batch,
     Column,
     are_texts_or_null,
-    rows_per_batch,
     values_of,
 )
-from shoal.node.modules.search.aggregation.pipeline import HIDDEN
 from shoal.node.modules.search.aggregation.values import Shown, Value, shown_as
-from shoal.node.modules.search.rows.loading import EVERYTHING
 
 
 class Answer(NamedTuple):
@@ -35,51 +31,6 @@ class Answer(NamedTuple):
     """The matches that the shard has not read, whose keys are queried again. See `rows/reading.py`."""
     profile: dict[bytes, Any]
     batches: Any
-
-
-class FormerAnswer(NamedTuple):
-    """The part of a shard as earlier releases exchange it: the rows as they were loaded, oldest first."""
-
-    total: int
-    rows: list[dict[bytes, Any]]
-    serials: list[int]
-    keys: list[bytes]
-
-    @property
-    def first_key(self) -> bytes:
-        return self.keys[0] if self.keys else b""
-
-    def batches(self, names: Sequence[bytes]) -> Iterator[Batch]:
-        """Convert the rows to batches with these columns. The column of LOAD * gets all other fields."""
-        size = rows_per_batch(8 * len(names))
-        known = set(names)
-        for start in range(0, len(self.rows), size):
-            rows = self.rows[start : start + size]
-            columns: dict[bytes, Column] = {
-                name: [row.get(name.removeprefix(HIDDEN)) for row in rows] for name in names
-            }
-            if EVERYTHING in known:
-                columns[EVERYTHING] = [
-                    [word for pair in row.items() if pair[0] not in known for word in pair] for row in rows
-                ]
-            yield Batch(np.array(self.serials[start : start + size], np.int64), columns)
-
-
-def read_answer(reply: list[Any]) -> Answer | FormerAnswer:
-    """Read a shard's answer. The number of its items tells which release has sent it."""
-    return FormerAnswer(*reply) if len(reply) == len(FormerAnswer._fields) else Answer(*reply)
-
-
-def former_rows(batch: Batch) -> list[dict[bytes, Any]]:
-    """Convert a batch to the rows of a `FormerAnswer`: a dict for each, without nulls and hidden loads."""
-    rows: list[dict[bytes, Any]] = [{} for _ in range(len(batch))]
-    for name, column in batch.columns.items():
-        for row, value in zip(rows, values_of(column), strict=True):
-            if name == EVERYTHING and isinstance(value, list):
-                row |= {k: v for k, v in zip(value[::2], value[1::2], strict=True) if k not in row}  # type: ignore[misc]
-            elif value is not None and not name.startswith(HIDDEN):
-                row[name] = value.text if isinstance(value, Shown) else value
-    return rows
 
 
 def packed(batch: Batch) -> list[Any]:

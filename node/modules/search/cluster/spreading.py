@@ -182,7 +182,7 @@ def _drop_inherited(call: Call, entry: Entry, options: tuple[bytes, ...]) -> Rep
 def ft_dropindex_if_present(call: Call, name: bytes, *options: bytes) -> Reply:
     """Run FT._DROPINDEXIFX, which drops an index if it exists.
 
-    In a replication stream or an AOF, its options may instead carry a record that older replicas ignore.
+    In a replication stream or an AOF, its options may instead carry a record (see `dropping.CARRIER`).
     """
     if call.is_replaying and options[:1] in ((dropping.BEGIN,), (dropping.END,)):
         return dropping.follow(call, Words(options))
@@ -232,7 +232,7 @@ def _tombstones(call: Call, name: bytes) -> list[Record]:
 def _await_deletions(call: Call) -> Reply:
     """Ask the primaries again and again, until none has documents left to delete.
 
-    A shard that fails now goes on by itself. An earlier release is done, and refuses the question.
+    A shard that fails now goes on by itself.
     """
 
     def merge(counts: Answers) -> Reply:

@@ -4,7 +4,7 @@ The rule: synonyms belong to an index with a certain timestamp of creation (`ver
 what they have for it.
 Why it is right: no command removes a synonym, so changes on different nodes never conflict. An index that is
 created again has a new timestamp, so it gets none of its predecessor's.
-They travel apart from the definitions. A node of an earlier release refuses them, and still gets those.
+They travel apart from the definitions.
 
 The pairs of a group and a word are hashed into buckets, and a *fingerprint* has a digest of each bucket.
 """

@@ -34,7 +34,6 @@ class Hybrid(Aggregation):
     """One FT.HYBRID. As a `QueryRequest` it is the SEARCH clause, and `_vectors` is the VSIM clause."""
 
     part = b"HYBRID-PART"
-    former_part = None
     options: HybridOptions
 
     def __init__(self, call: Call, name: bytes, words: Sequence[bytes]) -> None:

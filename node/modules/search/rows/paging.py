@@ -15,7 +15,7 @@ from shoal.node.modules.search.aggregation.batches import Batch, rows_per_batch
 from shoal.node.modules.search.aggregation.cursors import Cursor
 from shoal.node.modules.search.aggregation.output import PART_BYTES, Output, spliced
 from shoal.node.modules.search.aggregation.values import as_reply
-from shoal.node.modules.search.cluster.queries import PARTIAL_WARNING, InSteps, ask_shards
+from shoal.node.modules.search.cluster.queries import PARTIAL_WARNING, ask_shards
 from shoal.node.modules.search.declarations import CURSOR_MAX_IDLE
 from shoal.node.modules.search.rows.row_replies import items_per_row, write_rows
 from shoal.node.modules.search.schema.catalog import Catalog, each_catalog, entry_to_query
@@ -82,7 +82,6 @@ class Pager:
 
         query = self._query
         words = (*self._query.words, *ask.options)
-        former = None if query.former_part is None else (query.former_part, *words)
         return ask_shards(
             call,
             query.entry,
@@ -90,7 +89,7 @@ class Pager:
             lambda: _HERE,
             merge,
             query.options,
-            InSteps(former, query.timeout_ms),
+            steps_timeout_ms=query.timeout_ms,
         )
 
     def _results(self, call: Call, page: Page) -> Reply:

@@ -16,7 +16,7 @@ def _check(option: str, value: int, most: int) -> None:
 
 
 def check_offset(offset: int, limit: int | None) -> None:
-    """Refuse an offset without rows, as Redis 8 does. Redis Stack and earlier releases give the count."""
+    """Refuse an offset without rows, as Redis 8 does. Redis Stack gives the count."""
     if offset and not limit:
         raise CommandError("The `offset` of the LIMIT must be 0 when `num` is 0")
 

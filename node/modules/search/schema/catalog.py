@@ -154,7 +154,7 @@ def named_entry(call: Call, name: bytes, error: str = "Unknown Index name") -> E
 def entry_to_query(call: Call, name: bytes) -> Entry | None:
     """Look up an index or an alias: in the database's own catalog, and then in that of database 0.
 
-    As in earlier releases, any database can search its keys with a definition of database 0.
+    Any database can search its keys with a definition of database 0.
     """
     entry = call.module_data(Catalog).find(call, name) if call.has_own_data else None
     return entry or call.shared_data(Catalog).find(call, name)

@@ -24,7 +24,7 @@ from shoal.node.modules.search.schema.definition import (
     Definition,
     Field,
 )
-from shoal.node.modules.search.schema.vector_arguments import SVS, vector_options
+from shoal.node.modules.search.schema.vector_arguments import vector_options
 from shoal.node.modules.search.words import OUT_OF_BOUNDS, Words, bad_arguments, shown, to_number
 from shoal.node.modules.vector_graph import require_graphs
 from shoal.plugin import CommandError
@@ -34,7 +34,6 @@ MAX_TEXT_FIELDS = 128
 
 _MAX_IDLE_SECONDS = 1 << 40
 _NAMED_FIELDS = (b"FILTER", b"LANGUAGE_FIELD", b"SCORE_FIELD", b"PAYLOAD_FIELD")
-_NEWER_WORDS = frozenset((b"ASYNC", b"NOSCOREIDX", b"INDEXALL", SVS))
 
 
 def parse_definition(arguments: Sequence[bytes], *, is_strict: bool = False) -> Definition:
@@ -73,15 +72,6 @@ def _idle_seconds(text: bytes) -> int | None:
     if seconds is None or not seconds.is_integer():
         raise CommandError("Bad arguments for TEMPORARY: Could not convert argument to expected type")
     return None if seconds < 0 else min(int(seconds), _MAX_IDLE_SECONDS)
-
-
-def has_newer_words(arguments: Sequence[bytes]) -> bool:
-    """Return whether an earlier release may refuse these arguments.
-
-    These are the `_NEWER_WORDS`, and a count that is written as a float. It does accept the arguments that
-    the resulting definition gives, so those are propagated instead.
-    """
-    return any(word.upper() in _NEWER_WORDS or word.endswith(b".0") for word in arguments)
 
 
 def with_fields(definition: Definition, words: Words, is_strict: bool) -> Definition:

@@ -21,7 +21,7 @@ from shoal.node.modules.search.schema.catalog import (
     named_entry,
     propagate_if_own,
 )
-from shoal.node.modules.search.schema.create_arguments import has_newer_words, parse_definition, with_fields
+from shoal.node.modules.search.schema.create_arguments import parse_definition, with_fields
 from shoal.node.modules.search.schema.definition import Definition
 from shoal.node.modules.search.words import Words, shown
 from shoal.plugin import OK, Call, CommandError, Reply
@@ -41,9 +41,9 @@ def ft_create(call: Call, *arguments: bytes) -> Reply:
     definition = with_usual_paths(call, typed, 0)
     check_may_define(call, definition)
     create_index(call, definition)
-    if definition != typed or has_newer_words(arguments) or call.has_own_data:
-        # The typed form will not do: a replay does not respell paths, an earlier release may refuse
-        # newer words, and a database's own definitions need their prefix.
+    if definition != typed or call.has_own_data:
+        # The typed form will not do: a replay does not respell paths, and a database's own definitions
+        # need their prefix.
         call.propagate_data(b"FT.CREATE", *definition.arguments())
     return OK
 
@@ -136,7 +136,7 @@ def ft_alter(call: Call, name: bytes, *arguments: bytes) -> Reply:
     kept = len(entry.definition.fields)
     definition = with_usual_paths(call, typed, kept)
     extend_index(call, entry, definition, reads_keys)
-    if definition != typed or has_newer_words(arguments) or call.has_own_data:
+    if definition != typed or call.has_own_data:
         # The words up to ADD.
         head = arguments[: 2 if reads_keys else 3]
         added = (word for field in definition.fields[kept:] for word in field.arguments())
@@ -220,7 +220,7 @@ def ft_aliasupdate(call: Call, alias: bytes, name: bytes) -> Reply:
         raise CommandError("Unknown index name (or name is an alias itself)", is_conflict=True)
     catalog.find(call, name)
     _check_may_take(call, alias)
-    # Redis Stack and earlier releases accept this. The alias applies once that index is dropped.
+    # Redis Stack accepts this. The alias applies once that index is dropped.
     if alias in catalog.entries and call.emulates_redis and not call.is_replaying:
         raise CommandError("Alias conflicts with an existing index name")
     catalog.aliases[alias] = name

@@ -137,7 +137,7 @@ class Definition:
     def fingerprint(self) -> bytes:
         """A hash that tells nodes whether their definitions are equal.
 
-        It leaves out TEMPORARY, because earlier releases drop that.
+        It leaves out TEMPORARY. All nodes of a cluster must compute it alike.
         """
         return digest(replace(self, idle_seconds=None).arguments())
 

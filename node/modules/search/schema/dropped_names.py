@@ -4,9 +4,9 @@ How it arises: a whole database drops its last index, and database 0 has one wit
 lost, perhaps in a restart or a move of the database, and the client sends the command again.
 Why it matters: a database without indexes may drop those of database 0. With DD, that deletes other keys.
 The rule: the database keeps a tombstone for such a name until it is flushed. Tombstones are saved, replicated
-and moved like its definitions. Shoal 0.4 skips them, and needs none.
+and moved like its definitions.
 
-`CARRIER` is a command that older replicas ignore, and whose options carry the tombstones (`dropping.py`).
+In the stream, the options of `CARRIER` carry the tombstones (`dropping.py`).
 """
 
 from __future__ import annotations

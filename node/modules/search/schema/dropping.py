@@ -25,9 +25,9 @@ from shoal.plugin import OK, Call, CommandError, Database, Execute, Reply, Steps
 BEGIN = b"_BEGINDD"
 END = b"_ENDDD"
 CARRIER = b"FT._DROPINDEXIFX", b"_NONE"
-"""Carries `BEGIN` and `END` in the stream. An older replica ignores the options for an index that it lacks.
+"""Carries `BEGIN` and `END` in the stream. A Redis replica ignores the options for an index that it lacks.
 
-It would stop at a new command, and take a new option of FT.DROPINDEX for a sign that its data differs.
+It would fail at a new command, or at a new option of FT.DROPINDEX.
 """
 MAX_BYTES_AT_ONCE = 64 << 10
 """The documents of an index of this size are deleted by the command itself."""

@@ -51,7 +51,7 @@ def _add_field(call: Call, entry: Entry, role: bytes) -> None:
 def follow(call: Call, words: Words) -> Reply:
     """Give an index the field that the primary has added. `words` are the index and the role.
 
-    It arrives as the option `ADD_FIELD` of `CARRIER`, a command that older replicas ignore.
+    It arrives as the option `ADD_FIELD` of `CARRIER`.
     """
     if entry := call.module_data(Catalog).entries.get(words.take("the index")):
         _add_field(call, entry, words.choice("the field", list(_ATTRIBUTES)))

@@ -1,7 +1,6 @@
 """Takes the words of dictionaries to all shards.
 
-They have commands and digests of their own. So an earlier release refuses these alone, and still agrees
-with the others on the indexes.
+They have commands and digests of their own, apart from those of the indexes.
 
 A `Record` has a dictionary's name, a word, and a timestamp whose lowest bit is `DELETED`. The greater
 timestamp wins. Records are hashed into buckets, whose digests the shards compare (`timestamps.py`). The mode

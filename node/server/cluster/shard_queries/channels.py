@@ -58,7 +58,7 @@ class Channel:
             self._send(request)
 
     def _send(self, request: ShardRequest) -> None:
-        self.link.send(encode_commands((request.scope.command(self._node.id), request.command)))
+        self.link.send(encode_commands((request.scope.command(self._node.id), request.gather.query.command)))
 
     def advance(self) -> bool:
         """Pass on the replies. Returns False if the connection has failed, and its requests with it."""

@@ -36,7 +36,6 @@ class ShardRequest(NamedTuple):
     gather: ScatterGather
     node: Node
     scope: Scope
-    command: Sequence[bytes]
 
 
 class ScatterGather:
@@ -71,8 +70,6 @@ class ScatterGather:
         """The unasked slots whose source has just answered, each with the id of its target."""
         self._answered_keys: dict[int, list[bytes]] = {}
         """For each open slot, the keys that its source has answered for."""
-        self._commands: dict[Node, Sequence[bytes]] = {}
-        """For the nodes that need the command of an earlier release."""
         self._problem = ""
         """Why the last request has to be repeated."""
 
@@ -163,7 +160,7 @@ class ScatterGather:
         self._unasked = without(self._unasked, slots)
         answered = [key for slot, keys in self._answered_keys.items() if slots >> slot & 1 for key in keys]
         scope = Scope(slots, is_asking, *self._patterns, answered)
-        return ShardRequest(self, node, scope, self._commands.get(node, self.query.command))
+        return ShardRequest(self, node, scope)
 
     # --- outcomes ----------------------------------------------------------------------------------
 
@@ -191,17 +188,11 @@ class ScatterGather:
     def failed(self, request: ShardRequest, error: str, now_ms: int) -> None:
         """Handle a shard's error or a connection failure: retry its slots, or fail the query.
 
-        A shard of an earlier release that rejects the command gets its `former` variant. Transient errors are
-        retried only if the query needs every slot.
+        Transient errors are retried only if the query needs every slot.
         """
         self._asked.remove(request.node)
-        former = self.query.former
-        may_fall_back = self.query.by_slot and request.command is self.query.command
         needs_every_slot = self.query.by_slot and not self.query.allows_partial
-        if may_fall_back and former and error == former[0]:
-            self._commands[request.node] = former[1]
-            self._retry(request.scope.slots, error, now_ms)
-        elif error.startswith(TRANSIENT_ERRORS) and needs_every_slot:
+        if error.startswith(TRANSIENT_ERRORS) and needs_every_slot:
             self._retry(request.scope.slots, error.removeprefix("TRYAGAIN "), now_ms)
         else:
             self._fail(CommandError(error))
