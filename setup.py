@@ -77,7 +77,7 @@ HOT_MODULES = """
 """
 # These run rarely, or spend their time in calls to Python.
 COLD_MODULES = """
-    acceptor array_elements arrays block_timeouts class_attributes
+    acceptor array_elements arrays block_timeouts
     keyspace_state library lua meter node_loops stream_node_loops stream_producer_loops
     stream_radix_tree table_values
 """

@@ -10,13 +10,6 @@ dataset/      keys, values and expiry
 resp/         the client protocol
 
 `modules/` has JSON, search and the other types of Redis 8. They are written like plug-ins.
-`compatibility/` stands apart: it keeps the names of earlier releases working for plug-ins.
 
 Start with `runtime/startup.py`, or follow one of the paths in ARCHITECTURE.md.
 """
-
-import sys
-
-from shoal.node.compatibility.moved_modules import MovedModuleImporter
-
-sys.meta_path.append(MovedModuleImporter())

@@ -81,7 +81,6 @@ SAME_IN_PURE_PYTHON = (
 """Slow tests of code that mostly has no compiled version."""
 PURE_TESTS = (
     *("-n", "2", *BY_FILE, "--hypothesis-profile=half", "tests/differential", "tests/unit"),
-    "tests/architecture/test_plug_in_interface.py",
     "tests/modules/json/test_documents.py::test_no_path_breaks_a_write",
     "tests/modules/time_series/test_against_oracle.py::test_doubles_of_every_size_are_printed_alike",
     *(f"--ignore={path}" for path in SAME_IN_PURE_PYTHON),

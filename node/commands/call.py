@@ -112,7 +112,7 @@ class Call:
         return self.keyspace.is_replaying
 
     obeys_stream = is_replaying
-    """The former name of `is_replaying`. Plug-ins were promised it, so it gives no deprecation warning."""
+    """Another name of `is_replaying`, which the page on plug-ins documents."""
 
     def propagate(self, *args: bytes) -> None:
         """Propagate this command instead of the original. Several are wrapped in a transaction.

@@ -188,7 +188,6 @@ def _log_start(config: Config, log: Log) -> None:
     if config.always_show_logo:
         mode = "cluster" if config.cluster_enabled else "standalone"
         log.notice(f"Running in {mode} mode, Port: {config.port or config.tls_port}, PID: {os.getpid()}")
-    plug_ins.log_old_names(log.warning)
     for name, why in config.without_effect():
         log.warning(f"{name} has no effect: {why}")
     if reason := systemd.why_unsupervised(config.supervised):

@@ -15,8 +15,6 @@ from functools import partial
 from importlib import import_module
 from importlib.util import find_spec, module_from_spec, spec_from_file_location
 
-from shoal.node.compatibility.deprecation import report_to
-
 ENTRY_POINTS = "shoal.commands"
 
 _loaded: list[str] = []
@@ -41,11 +39,6 @@ def load(modules: Sequence[str]) -> None:
 def are_loaded() -> bool:
     """Whether the code of any plug-in has run in this process."""
     return bool(_loaded)
-
-
-def log_old_names(log: Callable[[str], None]) -> None:
-    """Log each name of an earlier release that a plug-in has used, or uses later."""
-    report_to(log)
 
 
 def _is_path(name: str) -> bool:
@@ -85,13 +78,10 @@ def _may_have_entry_points(location: str) -> bool:
 
 
 def _load(what: str, importing: Callable[[], object]) -> None:
-    """Import one plug-in by calling `importing`, with the names of earlier releases in place.
+    """Import one plug-in by calling `importing`.
 
     Any exception becomes a PlugInError that names `what`, so that the node never starts with half a plug-in.
     """
-    from shoal.node.compatibility import old_names
-
-    old_names.install()
     _loaded.append(what)
     try:
         importing()

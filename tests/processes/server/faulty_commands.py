@@ -34,7 +34,7 @@ def half_wait(call, key, queue):
 
 @command("PRIMARYONLY", arity=2, **WRITES)
 def primary_only(call, key):
-    if call.obeys_stream:
+    if call.is_replaying:
         raise ERRORS[b"bug"]
     call.db.set(key, b"value")
     call.db.changed(key, "set")

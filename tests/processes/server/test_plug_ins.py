@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import re
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -114,15 +113,11 @@ def test_a_module_that_cannot_be_loaded_keeps_the_node_from_starting(python_path
 
 
 BLOCKING = """
-from shoal.node.commands.call import KeyWait
-from shoal.node.commands.registry import command
-from shoal.node.commands.spec import Flag
-from shoal.node.commands.strings import mget
-from shoal.node.resp.replies import CommandError
+from shoal.plugin import CommandError, Flag, KeyWait, command
 
 @command("NEXT", arity=2, flags=Flag.BLOCKING, group="string", since="1.0.0", complexity="O(1)", summary="")
 def next_value(call, key):
-    serve, gone = lambda key: mget(call, key), CommandError("GONE deleted")
+    serve, gone = lambda key: [call.db.read_string(key)], CommandError("GONE deleted")
     return call.wait_for_keys(KeyWait(keys=(key,), kind=bytes, timeout_ms=0, serve=serve, gone=gone))
 """
 
@@ -135,33 +130,6 @@ def test_a_command_blocks_until_its_key_is_deleted(python_path: Path, tmp_path: 
         wait_until(lambda: reply.done() or node.info()["blocked_clients"] == "1", "the client is blocked")
         node.ask("DEL", "key")
         assert str(reply.exception()) == "GONE deleted"
-
-
-OLD_NAMES = """
-from shoal.node.commands.registry import command
-from shoal.node.commands.spec import Flag
-from shoal.node.dataset.eviction.last_access import note_idle
-
-@command("AGE", arity=2, flags=Flag.NONE, group="string", since="1.0.0", complexity="O(1)", summary="")
-def age(call, key):
-    note_idle(call.db, key, 1000)
-    return call.db.look(key)
-"""
-
-
-def test_plug_ins_for_version_0_1_still_load(
-    python_path: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """`released_greeting.py` is that version's example."""
-    monkeypatch.setenv("PYTHONWARNINGS", "error::DeprecationWarning")
-    (python_path / "old.py").write_text(OLD_NAMES)
-    (python_path / "released.py").write_text(Path(__file__).with_name("released_greeting.py").read_text())
-    with running_node(tmp_path, "--load-commands", "old", "--load-commands", "released") as node:
-        assert node.ask("GREET", "name") == node.ask("AGE", "name") == "Hello, stranger!"
-        assert node.ask("OBJECT", "IDLETIME", "name") >= 1000
-        assert node.ask("AGE", "name") == "Hello, stranger!"
-        logged = re.findall(r" # .*old\.py:(\d+): DeprecationWarning: \S+ is deprecated; use (\S+)", node.log)
-        assert logged == [("4", "set_idle_seconds"), ("9", "Database.read_no_touch")]
 
 
 def test_the_example_of_a_type_follows_a_replica_and_a_reload(tmp_path: Path) -> None:

@@ -6,7 +6,6 @@ from random import Random
 
 import pytest
 
-from shoal.node.compatibility import old_names
 from shoal.node.dataset.dataset_check import check_dataset
 from shoal.node.dataset.observers import ALL_CHANGES, Change
 from shoal.node.dataset.types.hashes import HashValue
@@ -111,23 +110,6 @@ def test_a_failing_observer_stops_the_node_even_in_a_read() -> None:
     world.pass_time(2)
     with pytest.raises(NodeStopped, match="ZeroDivisionError"):
         world.client()("GET", "k")
-
-
-@pytest.mark.filterwarnings("ignore:.* is deprecated; use :DeprecationWarning")
-def test_the_released_listeners_still_hear_of_changes() -> None:
-    old_names.install()
-    world, heard = World(), []
-    keyspace, client = world.server.keyspace, world.client()
-    keyspace.tell_events(lambda database, event, key: heard.append((database, event, key)))
-    keyspace.tell_changes(lambda key, by_command: heard.append((key, by_command)))
-    client("SET", "k", "v")
-    client("FLUSHALL")
-    assert keyspace.is_heard
-    keyspace.tell_events(None)
-    keyspace.tell_changes(None)
-    client("SET", "k", "v")
-    assert not keyspace.is_heard
-    assert heard == [(0, "set", b"k"), (b"k", True), (None, True)]
 
 
 @pytest.mark.skipif(not IS_COMPILED, reason="only the compiled implementation has two paths")

@@ -1,1 +1,0 @@
-"""Adds attributes to compiled classes."""
