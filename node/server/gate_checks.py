@@ -381,7 +381,7 @@ class GateChecks:
         """Block a command that may use keys which MIGRATE or a slot handoff is moving to another node."""
         if _is_queued(session, entry):
             return False
-        if wait := wait_of(self._gates, session, entry, argv, may_write=bool(flags & _MAY_WRITE)):
+        if wait := wait_of(self._gates, session, entry, argv):
             self._blocked.block(session, wait)
         return wait is not None
 

@@ -201,9 +201,9 @@ GATES = (
          script=InScript(ScriptChecks.check_first_write)),
     Gate("handoff", ALL, GateChecks.hold_leaving,
          when=conditions.HANDOFF.when, script=None),
-    Gate("keys in flight", lambda command: command.is_write or command.writes_any_key,
-         GateChecks.hold_leaving,
-         when=has_keys_in_flight, script=None),
+    Gate("keys in flight",
+         lambda command: command.is_write or command.writes_any_key or command.script_at > 0,
+         GateChecks.hold_leaving, when=has_keys_in_flight, script=None),
 
     Gate("option of a newer server", ALL, GateChecks.check_emulated_options, on_proxy=True,
          when=lambda g: g.emulation, script=InScript(ScriptChecks.check_emulated_options)),

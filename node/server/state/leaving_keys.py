@@ -37,30 +37,28 @@ Commands = Sequence[tuple[CommandEntry, Sequence[bytes]]]
 
 
 def keys_to_write(commands: Commands) -> list[bytes] | None:
-    """The keys that these commands may write, in whatever database, or ANY_KEY."""
+    """The keys that these commands may write, in whatever database, or ANY_KEY.
+
+    Even a read-only script counts as writing any key. It may be suspended, and a MIGRATE that ended meanwhile
+    would delete a key between two of its reads.
+    """
     keys: list[bytes] = []
     for entry, argv in commands:
-        if entry.writes_any_key:
+        if entry.writes_any_key or entry.script_at:
             return ANY_KEY
         if entry.is_write:
             keys += [argv[position] for position in entry.spec.key_positions(argv)]
     return keys
 
 
-def wait_of(
-    gates: Gates, session: Session, entry: CommandEntry, argv: Arguments, *, may_write: bool
-) -> Blocked | None:
-    """Return the wait of a request that cannot run yet. Raises CommandError if a handoff is overdue.
-
-    `may_write` is false for a script that declares no writes. A queued script's declaration does not count,
-    because a function can be replaced before EXEC.
-    """
+def wait_of(gates: Gates, session: Session, entry: CommandEntry, argv: Arguments) -> Blocked | None:
+    """Return the wait of a request that cannot run yet. Raises CommandError if a handoff is overdue."""
     commands = [(entry, argv)]
     if entry.spec.name == "EXEC" and session.transaction is not None:
         commands += session.transaction.queued
     if gates.paused_slots and _waits_for_handoff(gates, session, commands):
         return Blocked(BlockReason.MIGRATE, gates.handoff_deadline_ms, argv)
-    if not gates.migrating_keys or (entry.script_at and not may_write):
+    if not gates.migrating_keys:
         return None
     if _waits_for_migrate(gates, commands) or (entry.spec.name == "MIGRATE" and gates.holds_migrate):
         return Blocked(BlockReason.MIGRATE, None, argv)
@@ -95,17 +93,9 @@ def check_none_leaving(gates: Gates, keys: Iterable[bytes] | None = ANY_KEY) -> 
 
 
 def _waits_for_migrate(gates: Gates, commands: Commands) -> bool:
-    """Whether the commands may write a key in flight.
-
-    If they may write any key, new MIGRATEs are held too.
-
-    A transaction with a write and a script also waits for all keys. The script may be suspended, and a
-    MIGRATE that ends meanwhile propagates its deletion first. An earlier SORT with STORE may have read that
-    key through a pattern, and would then store another result on the replicas.
-    """
+    """Whether the commands may write a key in flight. If they may write any, new MIGRATEs are held too."""
     keys = keys_to_write(commands)
-    has_queued_script = len(commands) > 1 and any(entry.script_at for entry, _ in commands)
-    if keys is ANY_KEY or (keys and has_queued_script):
+    if keys is ANY_KEY:
         gates.holds_migrate = True
         return True
     return not gates.migrating_keys.isdisjoint(keys)

@@ -19,6 +19,7 @@ from tests.unit.server.cluster.member import KEY, Member
 from tests.unit.server.migration_source import Source, send
 
 PUSH = "return redis.call('RPUSH', ARGV[1], 'new')"
+EXISTS = "return redis.call('EXISTS', 'k')"
 RULE = "TS.CREATE raw; TS.CREATE k; TS.CREATERULE raw k AGGREGATION sum 10; TS.ADD raw 1 5; TS.ADD raw 11 5"
 
 
@@ -98,9 +99,6 @@ def test_a_writer_waits_until_the_key_is_released(source, setup, writer):
         "SET other 1",
         "PUBLISH k news",
         "MULTI; GET k; SET other 1; EXEC",
-        "EVAL_RO \"return redis.call('GET', 'k')\" 0",
-        "MULTI; GET k; EVAL_RO 'return 1' 0; EXEC",
-        "EVAL \"#!lua flags=no-writes\nreturn redis.call('GET', 'k')\" 0",
         "DEBUG RELOAD",
     ],
 )
@@ -111,6 +109,22 @@ def test_what_cannot_write_the_key_does_not_wait(source, commands):
     assert len(replies) == commands.count(";") + 1 and "ERR" not in str(replies)
     source.arrive(request)
     assert source.run("EXISTS k") == [0]
+
+
+@pytest.mark.parametrize(
+    "commands",
+    [
+        f'EVAL_RO "{EXISTS}" 0',
+        f'EVAL "#!lua flags=no-writes\n{EXISTS}" 0',
+        f'MULTI; EVAL_RO "{EXISTS}" 0; EXEC',
+    ],
+)
+def test_a_read_only_script_waits_so_that_no_key_leaves_while_it_is_suspended(source, commands):
+    source.run("SET k v")
+    request, client = source.migrate("k"), source.client()
+    assert len(send(client, commands).received()) == commands.count(";")
+    source.arrive(request)
+    assert client.received() in ([0], [[0]])
 
 
 def test_a_queued_function_may_be_replaced_by_one_that_writes(source):

@@ -12,7 +12,6 @@ from shoal.node.server.state.effects import MigrateKeys
 from tests.cluster.stage import A, B, E
 from tests.unit.server.client import Client, World
 from tests.unit.server.cluster.member import KEY, Member
-from tests.unit.server.scripting.scripts import command
 
 
 @pytest.fixture
@@ -60,7 +59,7 @@ def test_the_failover_command_hands_over_only_with_the_deletion(world: World) ->
 
 
 def test_a_released_key_serves_no_client_after_a_failover_has_paused_writes(world: World) -> None:
-    """A read-only script outlasts the MIGRATE, and ends after the primary has announced its final offset."""
+    """A pop after the final offset would leave the element on the new primary too."""
     server = world.server
     history = server.replication.history
     history.keep_backlog(1 << 20)
@@ -68,16 +67,13 @@ def test_a_released_key_serves_no_client_after_a_failover_has_paused_writes(worl
     worker.send(b"BLMOVE jobs k LEFT LEFT 0\r\n")
     request = begin_move(world.client())
     world.client()("RPUSH", "jobs", "job")
-    world.timer.step_us = 6_000_000
-    world.client().send(command("EVAL_RO", "for i = 1, 3000000 do end", "0"))
-    world.timer.step_us = 0
-    assert server.suspension.is_suspended
-    server.keys_in_flight.finish(request, [b"k"], None)
+    world.pass_time(1)
 
     server.pause.failover_until_ms = server.keyspace.steady_ms + 60_000
+    server.keys_in_flight.finish(request, [b"k"], None)
+    server.propagation.flush()
     final_offset = history.offset
-    while server.suspension.is_suspended:
-        world.pass_time(1)
+    world.pass_time(1)
     assert worker.received() == []
     assert history.offset == final_offset
     assert not server.wants_turn
