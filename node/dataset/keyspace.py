@@ -69,6 +69,14 @@ class Keyspace(KeyspaceState):
         """The databases that a migration of these slots concerns: database 0, and whole ones."""
         return [self.databases[0], *(each for each in self.whole_databases if each.filed_under(slots))]
 
+    def delays_move(self, database: Database) -> bool:
+        """Whether a module has work on the database's keys that would not move with them.
+
+        An example is the deletions of FT.DROPINDEX DD.
+        """
+        concerned = database.own_data() if database.has_own_data else self.module_data.values()
+        return any(data.delays_move() for data in concerned)
+
     def hide_slots(self, slots: int, paused: int = 0) -> None:
         """Hide the keys that would move with `slots`, and pause the expiry of those that move with `paused`.
 

@@ -209,7 +209,7 @@ class ModuleData(Saved):
         return 0
 
     def delays_move(self) -> bool:
-        """Whether its database must not migrate yet, because of work that `commands` does not describe."""
+        """Whether keys must not migrate yet, because of work that `commands` does not describe."""
         return False
 
     def flushed(self) -> bool:

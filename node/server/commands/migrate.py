@@ -24,6 +24,7 @@ if TYPE_CHECKING:
     from shoal.cluster.state.node import Node
 
 DEFAULT_TIMEOUT_MS = 1000
+_RETRY_MS = 100
 _USE = KeyUse.RW | KeyUse.ACCESS | KeyUse.DELETE
 _OPERANDS = {b"AUTH": 1, b"AUTH2": 2}
 SYNTAX_ERROR = "ERR syntax error"
@@ -118,6 +119,12 @@ def migrate(
     if not keys:
         return NO_KEY
     database = session.db
+    if session.keyspace.delays_move(database):
+        argv = [b"MIGRATE", host, port, key, destination, timeout, *options]
+        session.server.blocked.block(
+            session, Blocked(BlockReason.MIGRATE, session.steady_ms + _RETRY_MS, argv)
+        )
+        return NO_REPLY
     slot = database.slot_of(keys[0])
     existing = (
         database.peek_all(slot, keys)

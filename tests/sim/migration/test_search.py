@@ -1,4 +1,4 @@
-"""The indexes of a whole database during its move."""
+"""Search indexes during the move of a whole database, or of slots."""
 
 from __future__ import annotations
 
@@ -9,7 +9,8 @@ from shoal.node.modules.search.schema import dropping
 from shoal.node.replication import psync_client
 from shoal.node.server.jobs import index_filling, stepping
 from tests.sim.migration.database_move import HOME, MOVING, DatabaseMove
-from tests.sim.nodes.links import HandedBack
+from tests.sim.migration.move import TAG, Move
+from tests.sim.nodes.links import HandedBack, Link
 
 CREATE, COUNT = "FT.CREATE i SCHEMA t TEXT", "FT.SEARCH i tea LIMIT 0 0"
 DOCUMENTS = 400
@@ -106,6 +107,37 @@ def test_a_move_waits_for_the_deletions_of_a_drop(monkeypatch):
     move.start()
     move.finish()
     assert move.moving.replies == ["OK"] and move.link(move.target).ask("DBSIZE") == 2
+
+
+def dropping_in_database_0(monkeypatch) -> tuple[Move, Link]:
+    """Return a cluster whose source has begun to delete the documents of slot 0, and the drop's client."""
+    monkeypatch.setattr(dropping, "MAX_BYTES_AT_ONCE", 0)
+    monkeypatch.setattr(dropping, "MAX_KEYS_PER_STEP", 1)
+    move = SearchMove((1, 1, 0))
+    source = move.link(move.source, 0)
+    source.ask_each(CREATE)
+    move.ask_all(move.source, [("HSET", f"{TAG}{number}", "t", "tea") for number in range(DOCUMENTS)])
+    source.send(("FT.DROPINDEX", "i", "DD"))
+    move.run_until(lambda: len(move.source.server.keyspace) < DOCUMENTS, "the deletions begin")
+    return move, source
+
+
+def test_a_move_of_slots_waits_for_the_deletions_of_a_drop(monkeypatch):
+    move, source = dropping_in_database_0(monkeypatch)
+    Move.start(move)
+    move.finish()
+    move.run_until(lambda: source.replies, "the drop ends")
+    assert move.owner_of(0) is move.target
+    assert source.replies == ["OK"] and move.ask(move.target, "DBSIZE") == 0
+
+
+def test_migrate_waits_for_the_deletions_of_a_drop(monkeypatch):
+    move, source = dropping_in_database_0(monkeypatch)
+    move.ask(move.target, "CLUSTER", "SETSLOT", 0, "IMPORTING", move.source.id)
+    move.ask(move.source, "CLUSTER", "SETSLOT", 0, "MIGRATING", move.target.id)
+    assert move.ask(move.source, "MIGRATE", *move.target.address, f"{TAG}0", 0, 1000) == "NOKEY"
+    move.run_until(lambda: source.replies, "the drop ends")
+    assert source.replies == ["OK"] and not len(move.target.server.keyspace)
 
 
 def test_a_long_query_is_handed_back_when_its_database_has_left(monkeypatch):

@@ -100,7 +100,7 @@ class Catalog(ModuleData):
         return bool(names)
 
     def delays_move(self) -> bool:
-        """Whether the database must not migrate yet. An unfinished FT.DROPINDEX DD would not move with it."""
+        """Whether keys must not migrate yet. An unfinished FT.DROPINDEX DD would not move with them."""
         return bool(self.drops)
 
     def held_bytes(self) -> int:

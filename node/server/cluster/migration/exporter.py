@@ -221,7 +221,7 @@ class Exporter(Transfer):
 
     def _has_unfinished_work(self) -> bool:
         """Whether a module has background work that the target could not finish, as after FT.DROPINDEX DD."""
-        return any(data.delays_move() for database in self._databases for data in database.own_data())
+        return any(map(self._context.keyspace.delays_move, self._databases))
 
     def _hand_off(self, link: PeerLink) -> Steps:
         """Pause the slots, send the last writes, grant ownership and wait until the target claims it.
