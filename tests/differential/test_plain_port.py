@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import re
 import socket
+import struct
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
@@ -16,12 +17,14 @@ import pytest
 
 from shoal.cluster.slots import key_slot
 from shoal.node.resp.writer import encode_command
+from shoal.node.runtime.network.delivery import has_unacknowledged_output
 from tests.differential import plain_mode
 from tests.differential.executor import RealServer, real_redis
 from tests.differential.families.all_types import FAMILIES
 from tests.differential.grammar import KEYS, Command, Part, concat, pick, read_commands, several
 from tests.differential.twin import BATCH_BYTES, Theirs, compare_replies, encoded
 from tests.differential.typed_replies import parse_all
+from tests.processes.nodes import wait_until
 from tests.processes.plain_cluster import plain_cluster
 from tests.support.peers import REDIS88_SERVER, needs
 from tests.support.ports import HOST
@@ -212,3 +215,61 @@ def test_a_conversation_has_the_same_bytes(addresses, database: int, name: str) 
         :3
     ] == []
     assert len(ours) == len(real)
+
+
+# --- clients that close --------------------------------------------------------------------------------
+
+REDIS_READ_BYTES = 16 * 1024
+"""Redis is sure to run only this much for a client that has gone."""
+
+
+def pipeline_of(rng: Random, count: int) -> bytes:
+    """Return writes whose result shows their order, between commands that make the proxy pause."""
+    parts = []
+    for number in range(count):
+        key, other = rng.sample("abcdef", 2)
+        write = f"RPUSH {key} {number}"
+        rare = [
+            f"MULTI; {write}; LMOVE {key} {other} LEFT RIGHT; EXEC",
+            f"MULTI; {write}; DISCARD",
+            f"MULTI; {write}; GET; EXEC",
+            f"WATCH {key}; MULTI; {write}; EXEC",
+            f"WATCH {key}; {write}; MULTI; DEL {key}; EXEC",
+            f"{write}; BLMOVE {key} {other} LEFT RIGHT 0",
+            f"LRANGE {key} 0 9; PING; DBSIZE",
+        ]
+        parts.append(lines(rng.choice(rare) if rng.random() < 0.05 else write))
+    return b"".join(parts)
+
+
+def data_after(address: Address, data: bytes, ending: str) -> list[object]:
+    """Send to database 1, end the connection once all has arrived, and return the lists that result."""
+    with closing(RealServer(address)) as observer, closing(RealServer(address)) as sender:
+        observer.run("SELECT", 1)
+        observer.run("FLUSHDB")
+        sender.run("SELECT", 1)
+        client_id = sender.run("CLIENT", "ID").value
+        sender.socket.sendall(data)
+        if ending == "half-close":
+            sender.socket.shutdown(socket.SHUT_WR)
+            while sender.socket.recv(1 << 20):
+                pass
+        elif ending == "reset":
+            sender.socket.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+        if ending == "reset" or len(data) > REDIS_READ_BYTES:
+            wait_until(lambda: not has_unacknowledged_output(sender.socket), "all input has arrived")
+        sender.socket.close()
+        wait_until(lambda: not observer.run("CLIENT", "LIST", "ID", client_id).value, "the client has ended")
+        return [observer.run("LRANGE", key, 0, -1).value for key in "abcdef"]
+
+
+@pytest.mark.parametrize("ending", ["close", "half-close", "reset"])
+@pytest.mark.parametrize(("seed", "count"), [*((seed, 250) for seed in range(8)), (8, 8000)])
+def test_a_client_that_closes_at_any_byte_leaves_the_same_data(addresses, seed, count, ending) -> None:
+    rng = Random(seed)
+    whole = pipeline_of(rng, count)
+    data = whole[: rng.randint(len(whole) // 4, len(whole))]
+    ours, real = addresses
+    expected = data_after(real, data, ending if len(data) <= REDIS_READ_BYTES else "half-close")
+    assert any(expected)
+    assert data_after(ours, data, ending) == expected

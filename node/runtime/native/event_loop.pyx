@@ -343,7 +343,7 @@ cdef class EventLoop:
             self._receive(connection, Slice(buffer, size))
         elif errno != EAGAIN and errno != EINTR and not self._reactor.close_if_at_rest(connection):
             self._prepare_for_python()
-            self._reactor.close_session(connection.session)
+            self._reactor.handle_reset(connection)
 
     cdef Slice _read_on(self, connection, Slice data) except *:
         """Extend a full read by the rest of a long value, if that fits. Joining the parts would copy them."""
@@ -385,7 +385,7 @@ cdef class EventLoop:
             return 0
         except OSError:
             self._prepare_for_python()
-            self._reactor.close_session(connection.session)
+            self._reactor.handle_reset(connection)
         else:
             self._receive(connection, slice_of(<bytes?>data))
             self._run_reads()  # while `data` is alive

@@ -7,6 +7,10 @@ Back-pressure bounds each client's memory without disconnecting it:
   (`client_limits.py`).
 - Such a client is still read up to READ_AHEAD_BYTES. Many clients send a whole pipeline before they read, and
   would deadlock otherwise. Beyond that size the client is muted: its socket is not read at all.
+
+Input that has arrived runs even if its client has closed the connection, up to a command that has to wait. A
+long pipeline takes several turns, and a closed socket answers the first replies with a TCP reset. So a reset
+ends only the output.
 """
 
 from __future__ import annotations
@@ -49,11 +53,18 @@ class ClientSockets:
 
     def _watch(self, connection: Connection) -> None:
         """Watch for input unless the client is muted, and for writability while it has unsent output."""
+        if not connection.is_watched:
+            return
         connection.awaits_writable = bool(connection.unsent)
         events = ONLY_HANG_UP if connection in self.muted else READABLE
         if connection.awaits_writable:
             events |= WRITABLE
         self.epoll.modify(connection.fd, events)
+
+    def _unwatch(self, connection: Connection) -> None:
+        if connection.is_watched:
+            connection.is_watched = False
+            self.epoll.unregister(connection.fd)
 
     # --- sending ---------------------------------------------------------------------------------------
 
@@ -67,7 +78,7 @@ class ClientSockets:
             return False
         statistics.writes += 1
         if not connection.send():
-            self._close(connection)
+            self._end_output(connection)
             return False
         self._count_output(session, pending - session.out_bytes)
         if connection.unsent:
@@ -101,7 +112,7 @@ class ClientSockets:
         session = connection.session
         pending = session.out_bytes
         if not connection.send_rest():
-            self._close(connection)
+            self._end_output(connection)
             return
         server.statistics.writes += 1
         self._count_output(session, pending - session.out_bytes)
@@ -114,6 +125,20 @@ class ClientSockets:
             server.closing.append(session)  # closed once the remaining output is sent
         elif session.has_input:
             server.context.run_later(session)
+
+    def _end_output(self, connection: Connection) -> bool:
+        """After a socket error, discard a client's output, or close it. Return whether it is still open."""
+        session = connection.session
+        if not (_outlasts_output(session) and self._system.has_hung_up(connection.socket)):
+            self._close(connection)
+            return False
+        connection.is_reset = True
+        connection.discard_unsent()
+        if connection.awaits_writable:
+            self._watch(connection)
+        if session.has_input:  # it may have been throttled
+            self.server.context.run_later(session)
+        return True
 
     # --- back-pressure -----------------------------------------------------------------------------
 
@@ -134,7 +159,7 @@ class ClientSockets:
         """Resume reading from clients that have caught up. Close those that sent EOF and are done."""
         for connection in list(self.muted):
             if connection.at_eof:
-                if _is_done(connection.session):
+                if _is_finished(connection):
                     self._close(connection)
                 elif _waits_to_run(connection.session):
                     self._give_up(connection)
@@ -142,27 +167,41 @@ class ClientSockets:
                 self.muted.discard(connection)
                 self._watch(connection)
 
+    def handle_reset(self, connection: Connection) -> None:
+        """Handle a failed read, or a hang-up after EOF: no more input arrives, and nobody reads replies."""
+        if not self._end_output(connection):
+            return
+        self._unwatch(connection)  # the poller would report the hang-up in every turn
+        self._end_input(connection)
+
     def handle_eof(self, connection: Connection) -> None:
         """Handle EOF. Pending commands still run and get replies, but a blocked client is closed.
 
         A session has `forwarding` if this node is its proxy, and sends its commands to their primaries.
         One with `upstream` is the proxy's own connection to a primary.
         """
+        if connection.at_eof or connection.is_reset:
+            self.handle_reset(connection)
+            return
         session = connection.session
         # With `at-least-once-pops`, an orderly close acknowledges the pops whose replies were delivered.
-        may_acknowledge = session.unreceived_pops is not None and not (connection.at_eof or session.closing)
+        may_acknowledge = session.unreceived_pops is not None and not session.closing
         if may_acknowledge and not self._system.has_undelivered_output(connection.socket):
             if session.forwarding is None:
                 self.server.pop_log.client_closed(session)
             elif not (session.out_bytes or session.has_input or session.forwarding.is_waiting):
                 session.forwarding.has_received_all = True
-        is_waiting = session.blocked is not None and not _outlasts_input(session)
-        if connection.at_eof or is_waiting or session.upstream is not None or _is_done(session):
+        self._end_input(connection)
+
+    def _end_input(self, connection: Connection) -> None:
+        """Close a client that sends no more, or keep it until its pending commands have run."""
+        session = connection.session
+        if _is_waiting(session) or session.upstream is not None or _is_finished(connection):
             self._close(connection)
             # A script that has stopped in the debugger of this client (SCRIPT DEBUG) runs on now.
             if session.debugs_scripts and self.server.suspension.wants_turn:
                 self.server.suspension.resume()  # or the rest of this turn's commands would get BUSY
-        else:
+        elif not connection.at_eof:
             connection.at_eof = True
             self._mute(connection)
             if session.forwarding is not None:
@@ -188,7 +227,7 @@ class ClientSockets:
             return
         self.muted.discard(connection)
         del self.by_session[connection.session.id]
-        self.epoll.unregister(connection.fd)
+        self._unwatch(connection)
         connection.socket.close()
         self.server.disconnect(connection.session)
 
@@ -222,14 +261,31 @@ def _outlasts_input(session: Session) -> bool:
     return outlasts_input(session) or (session.forwarding is not None and session.forwarding.is_waiting)
 
 
+def _outlasts_output(session: Session) -> bool:
+    """Whether a client's input still runs once nobody reads its replies. That of another node does not."""
+    is_node = session.upstream is not None or session.is_link or session.is_replica_link
+    if is_node or session.is_migration_source or session.debugs_scripts:
+        return False
+    return not (session.closing or session.must_authenticate or _is_waiting(session))
+
+
+def _is_waiting(session: Session) -> bool:
+    """Whether the client is blocked in a command that ends with its input."""
+    return session.blocked is not None and not _outlasts_input(session)
+
+
 def _waits_to_run(session: Session) -> bool:
     """Whether the client is blocked before its command has had any effect."""
     reasons = BlockReason.KEYS, BlockReason.PAUSE, BlockReason.OUTAGE, BlockReason.MIGRATE
     return session.blocked is not None and session.blocked.reason in reasons
 
 
-def _is_done(session: Session) -> bool:
-    """Whether a client has no input left to run, no output to send and no command in progress."""
+def _is_finished(connection: Connection) -> bool:
+    """Whether a client that sends no more has no command left to run, and no reply left to get."""
+    session = connection.session
+    if connection.is_reset:
+        is_forwarding = session.forwarding is not None and session.forwarding.is_waiting
+        return _is_waiting(session) or not (session.has_input or is_forwarding)
     return not (session.has_input or session.out_bytes or _outlasts_input(session))
 
 

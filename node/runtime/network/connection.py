@@ -23,7 +23,18 @@ MAX_SEND_BYTES = 1024 * 1024
 class Connection:
     """One accepted socket and its session. Never blocks; knows nothing about commands."""
 
-    __slots__ = ("at_eof", "awaits_writable", "fd", "receive", "session", "socket", "transmit", "unsent")
+    __slots__ = (
+        "at_eof",
+        "awaits_writable",
+        "fd",
+        "is_reset",
+        "is_watched",
+        "receive",
+        "session",
+        "socket",
+        "transmit",
+        "unsent",
+    )
 
     def __init__(self, sock: socket.socket, session: Session) -> None:
         self.socket = sock
@@ -37,6 +48,10 @@ class Connection:
         """Whether the reactor watches the socket for room to write."""
         self.at_eof = False
         """Whether the client has sent EOF. Its pending commands still run before the connection closes."""
+        self.is_reset = False
+        """Whether the client has gone. Its pending commands still run, and their replies are discarded."""
+        self.is_watched = True
+        """Whether the socket is registered with the poller."""
 
     def send(self) -> bool:
         """Send as much of the session's output as the socket accepts. Return False if the peer is gone.
@@ -57,11 +72,19 @@ class Connection:
         except BlockingIOError:
             sent = 0
         except OSError:
+            self.unsent.append(data)
             return False
         session.out_bytes -= sent
         if sent < len(data):
             self.unsent.append(memoryview(data)[sent:])
         return True
+
+    def discard_unsent(self) -> None:
+        """Forget the output that the socket did not accept. No later input is the receipt of a pop."""
+        self.session.out_bytes -= sum(map(len, self.unsent))
+        self.unsent.clear()
+        if (pops := self.session.unreceived_pops) is not None:
+            pops.were_discarded = True
 
     def _buffer(self, out: Iterable[bytes]) -> None:
         """Append replies to the unsent output.

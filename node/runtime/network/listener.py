@@ -117,6 +117,22 @@ async def accept_forever(
             await trio.sleep(RETRY_AFTER_S)
 
 
+class _AcceptedSocket(socket.socket):
+    """Remembers its peer's address, which the kernel stops telling after a reset.
+
+    Input that has arrived by then still runs, but protected mode admits no client without an address.
+    """
+
+    __slots__ = ("_peer",)
+
+    def __init__(self, accepted: socket.socket, peer: object) -> None:
+        super().__init__(accepted.family, accepted.type, accepted.proto, accepted.detach())
+        self._peer = peer
+
+    def getpeername(self) -> object:
+        return self._peer
+
+
 def accept_some(
     listening: socket.socket, on_accept: Callable[[socket.socket], object], limit: int, seconds: float = inf
 ) -> bool:
@@ -127,11 +143,11 @@ def accept_some(
     until = perf_counter() + seconds
     for _ in range(limit):
         try:
-            sock, address = listening.accept()
+            sock = _AcceptedSocket(*listening.accept())
         except OSError as error:
             return error.errno not in _OUT_OF_RESOURCES
         sock.setblocking(False)
-        if isinstance(address, tuple):  # not a Unix socket
+        if isinstance(sock.getpeername(), tuple):  # not a Unix socket
             with suppress(OSError):  # the peer may have disconnected
                 sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         on_accept(sock)

@@ -214,7 +214,7 @@ class Reactor(ClientSockets):
             except BlockingIOError:
                 continue
             except OSError:
-                self._close(connection)
+                self.handle_reset(connection)
                 continue
             if not data:
                 self.handle_eof(connection)
@@ -342,9 +342,13 @@ class Reactor(ClientSockets):
         adopt: Callable[[socket.socket, Session], Connection] = Connection,
         *,
         kind: type[ServerSession] = ServerSession,
+        address: str = "",
     ) -> Session | None:
-        """Adopt a connected, non-blocking socket as a client, or send an error reply and return None."""
-        address = address_of(sock, peer=True)
+        """Adopt a connected, non-blocking socket as a client, or send an error reply and return None.
+
+        `address` is the client's, if the socket may not know it any more.
+        """
+        address = address or address_of(sock, peer=True)
         seconds = self.server.config.tcp_keepalive
         if seconds and not address.endswith(UNIX_SOCKET_PORT):
             with suppress(OSError):  # the peer may have disconnected

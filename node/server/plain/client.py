@@ -214,18 +214,13 @@ class PlainClient(RequestSender):
             self.forwarding.blocked.block(self.session, Blocked(BlockReason.FORWARDED, retry=held))
 
     def drained(self) -> None:
-        """Retry a paused client's refused requests, or resume it. Called once none is in flight.
-
-        If the client sent EOF while it was stuck, it resumes only after time for a TCP reset has passed. A
-        client that has gone answers the last reply with one, and one that has half-closed does not.
-        """
+        """Retry a paused client's refused requests, or resume it. Called once none is in flight."""
         if self.requests:
             self._schedule_retry()
             return
+        self._eof.note_replies(self)
         session = self.session
         if self._eof.has_waited and self.end_if_abandoned():
-            return
-        if self._eof.is_at_eof and self._eof.awaits_reset(self.drained):
             return
         self.is_paused = False
         self._backoff.request = None
@@ -353,9 +348,7 @@ class PlainClient(RequestSender):
 
     def _is_ready_for_replies(self) -> bool:
         """Whether the client still reads. If not, this disconnects it or schedules `retry` again."""
-        # After EOF, wait a moment: a client that has gone answers its last reply with a TCP reset.
-        if self._eof.has_got_reply(self) and self._eof.awaits_reset(self.retry):
-            return False
+        self._eof.note_replies(self)
         if self.end_if_abandoned():
             return False
         if self.session.out_bytes > MAX_UNSENT_BYTES:
@@ -477,7 +470,7 @@ class PlainClient(RequestSender):
             request.operation = None
             if request.upstream is not None:
                 cast(Upstream, request.upstream).withdraw(request)
-        for timer in (self.retry, self.drained, self._interrupt_blocking, self._watch_progress):
+        for timer in (self.retry, self._interrupt_blocking, self._watch_progress):
             self.forwarding.cancel(timer)
         self.requests.clear()
         self._refusals.clear()

@@ -1,8 +1,8 @@
 """Decides what becomes of a proxy client's commands after its EOF.
 
-How it arises: a client times out, closes its connection, and repeats its call on another. Or it closes only
-its output after a pipeline, and reads on. Both send the same EOF.
-Why it matters: the first one's call would run once for each attempt. The second one needs all its replies.
+How it arises: a client times out, closes its connection, and repeats its call on another. Or it sends a
+pipeline and closes without reading, or closes only its output and reads on. All send the same EOF.
+Why it matters: the first one's call would run once for each attempt. The others need all their commands run.
 The rule is that of one server: after EOF, commands go on until one has to *wait*. That one never runs, nor
 does any behind it. A command waits if its slot has no primary, or if a primary NACKs it and names no
 other node. It has also waited if its proxy hung for long enough to fail. To follow a redirect, to open an
@@ -11,14 +11,13 @@ upstream or to be NACKed with an upstream's backlog is no wait.
 A node that is silent tells nothing, so there the clock decides:
 
 - An EOF that comes `PROMPT_MS` after the last input and progress is a *late EOF*. No request leaves after it,
-  unless a reply settles the matter: a client that has gone answers that with a reset.
+  until a reply shows that the primary has run the command, and so the rest of the pipeline is due.
 - After a prompt EOF, a command that could still be withdrawn gets `SILENCE_MS` to make progress.
 - Neither clock runs while replies wait for the client to read them.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from typing import cast
 
 from shoal.node.server.plain.chosen_pipelines import ClientPipeline, Request
@@ -43,7 +42,6 @@ class ClientEof:
         self.progress_ms = 0
         """When the client last resumed after a pause."""
         self._request_bytes_at_eof = 0
-        self._resumes_ms = 0
         self._first_request: Request | None = None
         self._stalls_ms = 0
 
@@ -63,9 +61,10 @@ class ClientEof:
         was_sent_to_hung_proxy = session.last_seen_ms < self._forwarding.resumed_ms + PROMPT_MS
         self.has_waited |= was_sent_to_hung_proxy
 
-    def has_got_reply(self, client: ClientPipeline) -> bool:
-        """Whether the client's queue has shrunk since its EOF, so that a TCP reset may be on its way."""
-        return client.request_bytes < self._request_bytes_at_eof
+    def note_replies(self, client: ClientPipeline) -> None:
+        """Stop treating the EOF as late if a request has been answered since."""
+        if not client.requests or client.request_bytes < self._request_bytes_at_eof:
+            self.is_late = False
 
     def has_stalled(self, first_request: Request | None) -> bool:
         """Whether all calls in the last `SILENCE_MS` have named this request, and no reply was unsent.
@@ -77,19 +76,6 @@ class ClientEof:
             self._first_request = first_request
             self._stalls_ms = now_ms + SILENCE_MS
         return now_ms >= self._stalls_ms
-
-    def awaits_reset(self, then: Callable[[], None]) -> bool:
-        """Whether a client that has gone may yet answer the last reply with a TCP reset.
-
-        If so, `then` is scheduled for the end of that time.
-        """
-        now_ms = self._session.steady_ms
-        if self.is_late:
-            self.is_late = False
-            self._resumes_ms = now_ms + PROMPT_MS
-        if is_early := now_ms < self._resumes_ms:
-            self._forwarding.call_at(self._resumes_ms, then)
-        return is_early
 
     @property
     def forbids_sending(self) -> bool:

@@ -196,3 +196,5 @@ class UnreceivedPops:
     """The pops before that input. Their replies have left once this much of `queued_bytes` is sent."""
     queued_bytes: int = 0
     """All output since the first of these pops."""
+    were_discarded: bool = False
+    """Whether their replies may have been dropped, because the client has gone."""

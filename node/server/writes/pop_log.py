@@ -122,6 +122,8 @@ class PopLog(KeyObserver):
         """
         pops = session.unreceived_pops
         assert pops is not None
+        if pops.were_discarded:
+            return
         if pops.latest:
             pops.earlier.append((pops.queued_bytes, pops.latest))
             pops.latest = []

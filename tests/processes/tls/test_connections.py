@@ -11,6 +11,7 @@ import psutil
 import pytest
 
 from shoal.node.resp.writer import encode_command
+from shoal.node.runtime.network.delivery import has_unacknowledged_output
 from shoal.node.runtime.network.tls.clients import MAX_HANDSHAKES
 from shoal.node.runtime.network.tls.tls_socket import RECORD_BYTES
 from shoal.node.runtime.process.file_limit import allow_clients
@@ -43,6 +44,21 @@ def test_replies_survive_a_full_socket_and_a_half_close(node):
             client.sendall(encode_command([b"ECHO", value]))
         socket.socket.shutdown(client, socket.SHUT_WR)
         assert replies.read() == b"".join(b"$%d\r\n%b\r\n" % (len(value), value) for value in values)
+
+
+def test_a_pipeline_runs_after_its_client_has_closed(node):
+    with connect(node.port, node.tls) as client:
+        client.sendall(b"INCR closed\r\n" * 4000)
+        wait_until(lambda: not has_unacknowledged_output(client), "all input has arrived")
+    wait_until(lambda: node.ask("INCRBY", "closed", 0) == 4000, "all commands have run")
+
+
+def test_a_command_runs_if_its_client_closes_before_the_handshake_ends(node):
+    for _ in range(10):
+        with connect(node.port, node.tls) as client:
+            client.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            client.sendall(b"INCR hasty\r\n")
+    wait_until(lambda: node.ask("INCRBY", "hasty", 0) == 10, "all commands have run")
 
 
 def test_close_notify_right_after_a_full_record_is_answered(node):

@@ -56,8 +56,8 @@ def test_a_client_that_half_closes_may_read_slowly(cluster, eof_after_ms):
     assert len(all_replies(cluster, client)) == 10
 
 
-@pytest.mark.parametrize(("ending", "count"), [("close", None), ("half_close", "1")])
-def test_after_a_late_eof_the_backlog_runs_only_for_a_client_that_still_reads(cluster, ending, count):
+@pytest.mark.parametrize("ending", ["close", "half_close"])
+def test_after_a_late_eof_the_backlog_runs_once_the_primary_answers(cluster, ending):
     client, primary = cluster.plain(1), cluster.home(1)
     primary.pause()
     send(client, "GET large;" * 5 + "INCR n")
@@ -66,4 +66,4 @@ def test_after_a_late_eof_the_backlog_runs_only_for_a_client_that_still_reads(cl
     cluster.run(50)
     primary.resume()
     cluster.run(1000)
-    assert cluster.plain(1)("GET", "n") == count
+    assert cluster.plain(1)("GET", "n") == "1"

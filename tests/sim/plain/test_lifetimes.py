@@ -236,8 +236,8 @@ def test_a_client_that_half_closes_is_served_up_to_the_command_that_waits():
     assert cluster.plain(1)("INCR", "n") == 1
 
 
-@pytest.mark.parametrize(("ending", "count"), [("close", "2"), ("half_close", "3")])
-def test_what_is_behind_a_held_reply_runs_only_for_a_client_that_still_reads(ending, count):
+@pytest.mark.parametrize("ending", ["close", "half_close"])
+def test_what_is_behind_a_held_reply_runs_as_on_the_client_port(ending):
     cluster = PlainCluster(cluster_durable_replicas=1)
     client, replica = cluster.plain(1), cluster.shards[1][1]
     client("INCR", "n")
@@ -248,7 +248,7 @@ def test_what_is_behind_a_held_reply_runs_only_for_a_client_that_still_reads(end
     cluster.run(50)
     replica.resume()
     cluster.run(400)
-    assert cluster.plain(1)("GET", "n") == count
+    assert cluster.plain(1)("GET", "n") == "3"
 
 
 def test_a_pipeline_waits_once_for_an_outage_and_the_next_command_waits_again():

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 import trio
 
 from shoal.node.runtime.network.connection import Connection
+from shoal.node.runtime.network.listener import address_of
 from shoal.node.runtime.network.reactor import Reactor
 from shoal.node.runtime.network.tls.certificates import Certificates
 from shoal.node.runtime.network.unknown_peers import RefusalLog, UnknownPeers, peer_ip
@@ -65,6 +66,7 @@ class TlsClients:
         The handshake is also cancelled if it is the oldest when too many are in progress.
         """
         ip = peer_ip(plain)
+        address = address_of(plain, peer=True)  # the client may send its commands and close before the end
         with trio.move_on_after(HANDSHAKE_SECONDS) as scope:
             self._handshakes.add(scope.cancel)
             try:
@@ -72,14 +74,16 @@ class TlsClients:
             except OSError as error:
                 self._refusals.report(f"Error accepting a client connection from {ip}: {error}")
             else:
-                self._admit(sock, kind)
+                self._admit(sock, kind, address)
             finally:
                 self._handshakes.discard(scope.cancel)
 
-    def _admit(self, sock: TlsSocket, kind: type[ServerSession]) -> None:
+    def _admit(self, sock: TlsSocket, kind: type[ServerSession], address: str) -> None:
         """Hand a client to the reactor, and log it in if its certificate names a user."""
         names = user_names(sock, self._config.tls_auth_clients_user)
-        session = self._reactor.accept(sock, lambda _, session: TlsConnection(sock, session), kind=kind)
+        session = self._reactor.accept(
+            sock, lambda _, session: TlsConnection(sock, session), kind=kind, address=address
+        )
         if session is not None and names:
             self._reactor.server.acl.authenticate_by_certificate(session, names)
 

@@ -5,12 +5,19 @@ from __future__ import annotations
 import errno
 import os
 import socket
+import struct
 from contextlib import ExitStack
 
 import pytest
 import trio
 
-from shoal.node.runtime.network.listener import accept_forever, listen_tcp, listen_unix
+from shoal.node.runtime.network.listener import (
+    accept_forever,
+    accept_some,
+    address_of,
+    listen_tcp,
+    listen_unix,
+)
 from tests.support.ports import HOST
 
 
@@ -42,3 +49,18 @@ async def test_accepting_survives_an_error_and_yields_between_batches(failure, m
                 await trio.lowlevel.checkpoint()
             nursery.cancel_scope.cancel()
     assert len(counts) >= 3  # at most two batches fit between two checkpoints
+
+
+def test_a_client_that_was_reset_before_it_was_accepted_has_its_address() -> None:
+    addresses = []
+
+    def on_accept(sock: socket.socket) -> None:
+        with sock:
+            addresses.append(address_of(sock, peer=True))
+
+    with socket.create_server(("127.0.0.1", 0)) as listening:
+        with socket.create_connection(listening.getsockname()) as client:
+            client.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+            expected = address_of(client, peer=False)
+        accept_some(listening, on_accept, 1)
+    assert addresses == [expected]

@@ -82,6 +82,31 @@ async def test_a_client_is_answered_in_order(connect: Connect) -> None:
     assert await receive_exactly(client, len(expected)) == expected
 
 
+async def send_and_leave(reactor: Reactor, client: trio.SocketStream, data: bytes) -> None:
+    await client.send_all(data)
+    await client.aclose()
+    with trio.fail_after(60):
+        while reactor.connections:
+            reactor.turn(reactor.epoll.poll(0))
+            await trio.lowlevel.checkpoint()
+
+
+@pytest.mark.parametrize("wait", [b"BLPOP none 0", b"WAIT 1 0"])
+async def test_a_client_that_has_gone_is_served_up_to_a_command_that_waits(
+    reactor: Reactor, connect: Connect, wait: bytes
+) -> None:
+    await send_and_leave(reactor, connect(), b"INCR n\r\n" * 3500 + wait + b"\r\nINCR n\r\n")
+    assert Client(reactor.server, "127.0.0.1:50001")("INCR", "n") == 3501
+
+
+async def test_a_discarded_reply_is_no_receipt_of_a_pop(reactor: Reactor, connect: Connect) -> None:
+    observer = Client(reactor.server, "127.0.0.1:50001")
+    observer("CONFIG", "SET", "at-least-once-pops", "yes")
+    observer("RPUSH", "jobs", "job")
+    await send_and_leave(reactor, connect(), b"LPOP jobs\r\n" + b"INCR %b\r\n" % (b"n" * 1000) * 100)
+    assert (observer("LLEN", "jobs"), observer("INCR", "n" * 1000)) == (1, 101)
+
+
 async def test_a_restore_in_steps_ends_after_the_client_has_sent_eof(
     reactor: Reactor, connect: Connect, monkeypatch: pytest.MonkeyPatch
 ) -> None:
