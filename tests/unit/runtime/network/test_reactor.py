@@ -99,11 +99,18 @@ async def test_a_client_that_has_gone_is_served_up_to_a_command_that_waits(
     assert Client(reactor.server, "127.0.0.1:50001")("INCR", "n") == 3501
 
 
-async def test_a_discarded_reply_is_no_receipt_of_a_pop(reactor: Reactor, connect: Connect) -> None:
+async def test_a_discarded_reply_is_no_receipt_of_a_pop(nursery: trio.Nursery) -> None:
+    config = Config()
+    config.at_least_once_pops = True
+    reactor = Reactor(new_server(config), NoEffects(), nursery)
     observer = Client(reactor.server, "127.0.0.1:50001")
-    observer("CONFIG", "SET", "at-least-once-pops", "yes")
     observer("RPUSH", "jobs", "job")
-    await send_and_leave(reactor, connect(), b"LPOP jobs\r\n" + b"INCR %b\r\n" % (b"n" * 1000) * 100)
+    ours, theirs = socket.socketpair()
+    theirs.setblocking(False)
+    reactor.accept(theirs)
+    client = trio.SocketStream(trio.socket.from_stdlib_socket(ours))
+    await send_and_leave(reactor, client, b"LPOP jobs\r\n" + b"INCR %b\r\n" % (b"n" * 1000) * 100)
+    reactor.turn([])  # pushes the abandoned pops back
     assert (observer("LLEN", "jobs"), observer("INCR", "n" * 1000)) == (1, 101)
 
 
