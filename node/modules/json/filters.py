@@ -47,6 +47,8 @@ from shoal.plugin import CommandError
 
 NEEDS_RE2 = "ERR the operator =~ needs the Python package google-re2 on the server"
 MAX_PATTERN_BYTES = 4096
+_MALFORMED = (b"missing ", b"unexpected ", b"trailing ", b"no argument ")
+"""How RE2's errors begin for a pattern that is invalid in Redis too."""
 STATES_PER_PASS = 32
 READS_PER_PASS = 4
 """At worst, matching takes time in proportion to both the text and the compiled pattern."""
@@ -306,12 +308,17 @@ def _is_ordered(first: Node, order: Callable[[Any, Any], bool], second: Node, se
 def _matches(text: Node, pattern: Node, search: Search) -> bool:
     """Evaluate `text =~ pattern`: whether the regular expression matches anywhere in the string.
 
-    It is false if either is no string, or if the pattern is invalid or too long.
+    It is false if either is no string, or if the pattern is malformed. One that Redis may accept, but that
+    cannot be compiled here, raises CommandError. In a replay it is false, as when 0.7 or earlier logged it.
     """
-    if not (kind_of(text) == kind_of(pattern) == STRING) or len(pattern) > MAX_PATTERN_BYTES:
+    if not (kind_of(text) == kind_of(pattern) == STRING):
         return False
     try:
         compiled = _compiled(bytes(pattern))
+    except CommandError:
+        if not search.is_replay:
+            raise
+        compiled = None
     except ImportError as error:  # it is not installed where it has no wheel
         message = NEEDS_RE2 if isinstance(error, ModuleNotFoundError) else f"ERR {error}"
         # A write from the primary or the AOF must not be skipped, so it stops the node.
@@ -327,10 +334,13 @@ def _matches(text: Node, pattern: Node, search: Search) -> bool:
 
 @lru_cache(maxsize=16)
 def _compiled(pattern: bytes) -> Any:
-    """Compile a JSON string as a regular expression, or return None if it is invalid.
+    """Compile a JSON string as a regular expression, or return None if it is malformed.
 
-    RE2 has the syntax of Redis's patterns, and like them it takes linear time. `re` may take forever.
+    RE2 has most of the syntax of Redis's patterns, and like them it takes linear time. `re` may take forever.
+    Raises CommandError for a pattern beyond its syntax or the limits.
     """
+    if len(pattern) > MAX_PATTERN_BYTES:
+        raise CommandError(f"ERR the regular expression is longer than {MAX_PATTERN_BYTES} bytes")
     import re2
 
     options = re2.Options()
@@ -339,5 +349,9 @@ def _compiled(pattern: bytes) -> Any:
     options.max_mem = 1 << 20
     try:
         return re2.compile(string_of(pattern), options)
-    except re2.error:
-        return None  # as in Redis, an invalid pattern matches nothing
+    except re2.error as error:
+        reason: bytes = error.args[0]
+        if reason.startswith(_MALFORMED):
+            return None  # as in Redis, it matches nothing
+        kind = reason.partition(b":")[0].decode()
+        raise CommandError(f"ERR the regular expression is not supported: {kind}") from None

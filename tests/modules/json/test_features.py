@@ -79,6 +79,20 @@ def test_without_re2_a_pattern_is_refused_and_a_replica_stops(monkeypatch):
         catch_up()
 
 
+@pytest.mark.parametrize("pattern", ["y" * 5000 + "|x", "y{1001}|x", "(?x) x"], ids=["long", "count", "flag"])
+def test_a_pattern_that_only_redis_can_compile_is_refused_but_an_earlier_aof_loads(pattern):
+    delete = ["JSON.DEL", "k", f"$[?(@=~'{pattern}' || @==1)]"]
+    server = Ours()
+    ask(server, "JSON.SET", "k", "$", '["x",1]')
+    assert "ERR the regular expression is" in str(ask(server, *delete))
+    assert ask(server, "JSON.GET", "k", "$[?(@=~'(x' || @==1)]") == b"[1]"
+    node = Node(1)
+    node.load_aof(
+        encode_command(b'JSON.SET k $ ["x",1]'.split()) + encode_command([*map(str.encode, delete)])
+    )
+    assert node("JSON.GET", "k") == b'["x"]'
+
+
 def test_a_replica_gets_the_effects_of_scripts_transactions_and_newer_options():
     primary, replica = Node(1), Node(2)
     catch_up = replica.follow(primary)
