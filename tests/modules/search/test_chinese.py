@@ -67,7 +67,10 @@ def test_without_the_library_an_index_is_restored_and_errors_name_the_extra(monk
     node.run(CREATE.replace("CREATE", "_RESTORE"))
     assert b"search_missing_extras:chinese\r" in node("INFO", "search")
     node.run("HSET a t 喜欢绿茶")
-    assert node.keys("喜欢绿茶") == ["a"]
+    assert node.keys("*") == ["a"]
+    for query in ("SEARCH i 绿茶", "SEARCH i 绿茶*", "AGGREGATE i 绿茶", "SPELLCHECK i 绿茶"):
+        with pytest.raises(AssertionError, match=r"shoal\[chinese\]"):
+            node.run(f"FT.{query}")
 
 
 @needs_packages("rjieba")

@@ -17,7 +17,7 @@ from typing import Any
 
 import numpy as np
 
-from shoal.node.modules.search.extras import require_libraries
+from shoal.node.modules.search.extras import require_libraries, require_library
 from shoal.node.modules.search.index.loops import word_loops
 from shoal.node.modules.search.index.matrix import Neighbors, Vector
 from shoal.node.modules.search.index.parts import Ids, Mask
@@ -291,6 +291,7 @@ class Planner:
 
     def _in_fields(self, terms: list[bytes], fields: Sequence[TextField], add: Add) -> Step:
         """Return the step for any of these terms in any of these fields, as far as those have not expired."""
+        require_library(self._index.definition.language)  # without it, the index has other terms
         if not fields:
             return NOTHING
         if terms == [b""] and not any(field.keeps_empty for field in fields):

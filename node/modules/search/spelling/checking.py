@@ -14,6 +14,7 @@ from typing import Any
 from sortedcontainers import SortedList
 
 from shoal.node.modules.search.cluster.queries import ask_shards
+from shoal.node.modules.search.extras import require_library
 from shoal.node.modules.search.index.loops import suggestion_loops as loops
 from shoal.node.modules.search.index.search_index import SearchIndex
 from shoal.node.modules.search.index.tokens import is_word, lowered
@@ -110,6 +111,7 @@ class SpellCheck(QueryRequest):
 
     def __init__(self, call: Call, name: bytes, query: bytes, options: SpellingOptions) -> None:
         super().__init__(call, name, query, options)
+        require_library(self.definition.language)
         self.options = options
         self._words = [word for word in _words_in(self.root) if word.text]
 
