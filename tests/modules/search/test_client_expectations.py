@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from math import nan
+from math import inf, nan
 from random import Random
 
 import pytest
@@ -63,6 +63,17 @@ def test_a_vector_with_nan_ranks_last_and_has_that_distance(algorithm, size, met
         assert [at for at, each in enumerate(distances) if each == b"nan"] == [size] * (count > size)
     node("DEL", "odd")
     node.check()
+
+
+@pytest.mark.parametrize("metric", ["L2", "COSINE"])
+def test_a_document_with_an_infinite_vector_is_found_and_ranks_last(metric):
+    node = Searcher()
+    node.run(f"FT.CREATE i SCHEMA t TAG v VECTOR FLAT 6 TYPE FLOAT32 DIM 2 DISTANCE_METRIC {metric}")
+    node("HSET", "odd", "t", "odd", "v", blob(0, inf))
+    node("HSET", "usual", "t", "usual", "v", blob(1, 0))
+    assert node.keys("@t:{odd}") == ["odd"]
+    rows = node.rows("FT.SEARCH i '*=>[KNN 2 @v $q AS d]' SORTBY d DIALECT 2 PARAMS 2 q", blob(0, 1))
+    assert [row[b"t"] for row in rows] == [b"usual", b"odd"]
 
 
 def test_acl_cat_has_only_the_commands_of_search_in_upper_case():

@@ -102,8 +102,8 @@ def _new_graph(options: VectorOptions, matrix: Matrix) -> Graph:
 class VectorIndex:
     """Finds the documents whose vectors are nearest to a query's. It implements `Part`.
 
-    A distance that overflows is infinite, without a warning. A vector with a NaN is stored with only NaNs.
-    It ranks as infinitely far, and its distance is NaN.
+    A distance that overflows is infinite, without a warning. A blob with an infinite element or a NaN is
+    stored with only NaNs. It ranks as infinitely far, and its distance is NaN.
     """
 
     def __init__(self, field: Field, options: VectorOptions) -> None:
@@ -149,8 +149,8 @@ class VectorIndex:
             reason = f"Could not add vector with blob size {len(source)} (expected size {options.blob_bytes})"
         elif (vector := to_vector(options, source)) is not None:
             return vector
-        elif np.isnan(elements := _elements(options, source)).any():
-            return np.full_like(elements, math.nan)
+        elif not isinstance(source, list):
+            return np.full_like(_elements(options, source), math.nan)
         else:
             reason = "Invalid vector element: it is not a finite number"
         raise IndexingError(self._field, reason)
