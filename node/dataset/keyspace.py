@@ -38,6 +38,11 @@ class Keyspace(KeyspaceState):
             database.home_slot = home_slot(database.index)
         self.functions: tuple[bytes, ...] = ()
         """The sources of the function libraries, which are saved and replicated with the data."""
+        self.is_from_redis_8 = False
+        """Whether the data stems from a snapshot of Redis 8 or later, so that replayed commands may too.
+
+        A few writes of modules mean something else there than in Redis Stack. Shoal propagates none of those.
+        """
         self.saves_for_valkey = False
         """Whether files and DUMP use Valkey's format for hashes with field expiry instead of Redis's."""
         self.pads_listpacks = False
@@ -194,6 +199,7 @@ class Keyspace(KeyspaceState):
             database.drop_all(lazily=True)
         self.local_expiries.clear()  # these TTLs were set on keys that are now gone
         self.functions = other.functions
+        self.is_from_redis_8 = other.is_from_redis_8
         self.module_data = other.module_data
         self.own_data = other.own_data
         other.own_data = {}  # or `other.close` would flush it

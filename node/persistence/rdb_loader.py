@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 
 from shoal.node.dataset.database import Database
 from shoal.node.dataset.eviction.last_access import set_frequency, set_idle_seconds
@@ -21,7 +21,17 @@ from shoal.node.persistence.rdb_reader import (
     SkippedData,
 )
 
+FROM_REDIS_8_FIELD = b"shoal-from-redis-8"
+"""Saves `Keyspace.is_from_redis_8`, because a restarted replica may resume the same stream."""
 _SKIPPING = "RDB: skipping the data of the module type"
+
+
+def _is_from_redis_8(auxiliary: Mapping[bytes, bytes]) -> bool:
+    """Whether these fields are those of Redis 8 or later. Shoal gives such a version too, but no used-mem."""
+    if FROM_REDIS_8_FIELD in auxiliary:
+        return True
+    major = auxiliary.get(b"redis-ver", b"").partition(b".")[0]
+    return b"used-mem" in auxiliary and major.isdigit() and len(major) < 4 and int(major) >= 8
 
 
 class RdbLoader:
@@ -63,6 +73,7 @@ class RdbLoader:
                 self._add(event)
             elif type(event) is Auxiliary:
                 self.auxiliary[event.name] = event.value
+                self._keyspace.is_from_redis_8 |= _is_from_redis_8(self.auxiliary)
             elif type(event) is FunctionLibrary:
                 self._keyspace.functions += (event.code,)
             elif type(event) is EmptyKey:

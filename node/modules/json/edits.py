@@ -141,11 +141,13 @@ def budget_of_many(call: Call, arguments: Sequence[bytes], factor: int, spent: i
 def emptied(call: Call, key: bytes) -> None:
     """Delete a key whose document JSON.DEL has emptied, if `json.delete-empty-documents` is set.
 
-    Redis 8 deletes such a key, and Redis Stack keeps it. So this propagates a command on which they agree.
+    Redis 8 deletes such a key, and Redis Stack keeps it. So a replay of Redis 8 deletes it too, and this
+    propagates a command on which they agree.
     """
-    if DELETES_EMPTY(call):
+    deletes = DELETES_EMPTY(call) or (call.is_replaying and call.keyspace.is_from_redis_8)
+    if deletes:
         call.db.delete(key)
-    call.propagate(b"JSON.DEL" if DELETES_EMPTY(call) else b"JSON.CLEAR", key, b"$")
+    call.propagate(b"JSON.DEL" if deletes else b"JSON.CLEAR", key, b"$")
 
 
 def json_clear(call: Call, key: bytes, written: bytes = b".", *ignored: bytes) -> Reply:

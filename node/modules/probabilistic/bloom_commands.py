@@ -95,10 +95,11 @@ class Plan:
 def _caps_error_rate(call: Call) -> bool:
     """Whether to lower a high error rate to `MAX_ERROR_RATE`.
 
-    Shoal propagates a filter's shape. So a replayed rate is from Redis, of an unknown version.
+    Shoal propagates a filter's shape. So a replayed rate is from Redis 8 or from Redis Stack.
     """
     when = defaults.bf_cap_error_rate(call)
-    return when == "always" or (when == "clients" and not call.is_replaying)
+    is_of_stack = call.is_replaying and not call.keyspace.is_from_redis_8
+    return when == "always" or (when == "clients" and not is_of_stack)
 
 
 def reserve(call: Call, key: bytes, error: bytes, capacity: bytes, *options: bytes) -> Reply:

@@ -17,6 +17,7 @@ from shoal.cluster.state.handoff_state import (
     parse_handoffs,
 )
 from shoal.node.dataset.keyspace import Keyspace
+from shoal.node.persistence.rdb_loader import FROM_REDIS_8_FIELD
 from shoal.node.replication.history import REPLID_SIZE, ResumePoint
 from shoal.node.server.config.versions import REDIS_VERSION
 from shoal.node.server.replication import open_slot_encoding
@@ -29,11 +30,14 @@ PUBLISHED_HANDOFFS_FIELD = b"shoal-published-handoffs"
 
 def basic_fields(keyspace: Keyspace) -> dict[bytes, bytes]:
     """Return the fields of every RDB header."""
-    return {
+    fields = {
         b"redis-ver": REDIS_VERSION.encode(),
         b"redis-bits": b"64",
         b"ctime": b"%d" % (keyspace.now_ms // 1000),
     }
+    if keyspace.is_from_redis_8:
+        fields[FROM_REDIS_8_FIELD] = b"1"
+    return fields
 
 
 def snapshot_fields(context: ServerContext, stream: ReplicationStream) -> dict[bytes, bytes]:
