@@ -20,6 +20,7 @@ from shoal.cli.commands.why import run_why
 from shoal.cli.console.output import Printer
 from shoal.cli.errors import CliError, ConnectionLostError
 from shoal.cli.local.banner import Banner, Start, read_banner
+from shoal.cli.local.bus_secret import protect_bus
 from shoal.cli.local.certificates import FOLDER, LOCAL_NAMES
 from shoal.cli.local.choice import UpRequest, choose_cluster, choose_command, require_in_effect
 from shoal.cli.local.default_ports import avoid_taken_defaults, require_port_if_moved
@@ -81,6 +82,7 @@ async def run_up(
         _check_folders(cluster, directory, printer)
         cluster = _assign_addresses(request, cluster, directory, command, credentials, printer)
         _explain_settings(request, cluster, command, printer)
+        command = protect_bus(directory, cluster, command, credentials, printer)
         with undoing_first_start(directory, cluster):
             return await _start(cluster, directory, command, credentials, printer, starting, detach=detach)
 

@@ -29,7 +29,7 @@ from shoal.cli.local.settings import (
 from shoal.cli.local.state import FIRST_PORT, LocalCluster, default_directory, load_state, node_directory
 from shoal.cli.network.addresses import BUS_PORT_OFFSET, DEFAULT_PORT, LOCAL_HOST
 from shoal.cli.network.client import Credentials
-from shoal.cli.supervisor.processes import own_server
+from shoal.cli.supervisor.processes import is_shoal, own_server
 from shoal.cli.topology.databases import PLAIN_DIRECTIVES
 
 DEFAULT_PRIMARIES = 3
@@ -196,7 +196,7 @@ def _require_convertible(request: UpRequest, cluster: LocalCluster) -> None:
             "first remove it with shoal del-node"
         )
     program = find_server(request.server)
-    if program != own_server() and Path(program[0]).name != "shoal-server":
+    if not is_shoal(program):
         raise CliError(f"--plain needs shoal-server, not {program[0]}; leave out --server and SHOAL_SERVER")
 
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 import shlex
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 
 from shoal.cli.atomic_files import replace_file
@@ -33,9 +33,9 @@ def initial_settings(
         "repl-diskless-sync-delay": "0",
     }
     if credentials.password is not None and credentials.user in (None, "default"):
-        settings["masterauth"] = _quote(credentials.password)
+        settings["masterauth"] = quote(credentials.password)
         if with_password:
-            settings["requirepass"] = _quote(credentials.password)
+            settings["requirepass"] = quote(credentials.password)
     return settings
 
 
@@ -95,8 +95,16 @@ def change_settings(path: Path, settings: Mapping[str, str]) -> None:
     The tool does this when it starts local nodes, or changes their host or ports.
     A running node does not see the change.
     """
-    kept = re.sub(rf"(?mi)^({'|'.join(settings)})\s.*\n?", "", read_text(path)).rstrip("\n")
-    _write(path, f"{kept}\n", settings)
+    _write(path, _text_without(path, settings), settings)
+
+
+def remove_setting(path: Path, name: str) -> None:
+    """Like `change_settings`, but delete a directive."""
+    _write(path, _text_without(path, [name]), {})
+
+
+def _text_without(path: Path, names: Iterable[str]) -> str:
+    return re.sub(rf"(?mi)^({'|'.join(names)})\s.*\n?", "", read_text(path)).rstrip("\n") + "\n"
 
 
 def _write(path: Path, kept: str, settings: Mapping[str, str]) -> None:
@@ -113,7 +121,7 @@ def refuse_lone_password(directives: Sequence[str], credentials: Credentials) ->
         )
 
 
-def _quote(text: str) -> str:
+def quote(text: str) -> str:
     """Quote arbitrary bytes for redis.conf."""
     data = text.encode("utf-8", "surrogateescape")
     return '"' + "".join(chr(byte) if byte in _PLAIN else f"\\x{byte:02x}" for byte in data) + '"'

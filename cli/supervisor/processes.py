@@ -12,7 +12,7 @@ from shoal.cli.supervisor.forked_nodes import ForkedNode
 from shoal.cli.supervisor.launch import OUTPUT_FILE, Launch
 from shoal.cli.supervisor.launcher_cache import LAUNCHER_CACHE
 
-__all__ = ["Child", "Launch", "own_server", "spawn"]
+__all__ = ["Child", "Launch", "is_shoal", "own_server", "spawn"]
 
 Child = subprocess.Popen[bytes] | ForkedNode
 
@@ -23,6 +23,11 @@ def own_server() -> list[str]:
     if sibling.exists():
         return [str(sibling)]
     return [sys.executable, "-m", "shoal.node.runtime.main"]
+
+
+def is_shoal(program: Sequence[str]) -> bool:
+    """Whether a command runs Shoal's server, of any installation."""
+    return list(program) == own_server() or Path(program[0]).name == "shoal-server"
 
 
 def spawn(
