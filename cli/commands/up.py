@@ -26,7 +26,7 @@ from shoal.cli.local.choice import UpRequest, choose_cluster, choose_command, re
 from shoal.cli.local.default_ports import avoid_taken_defaults, require_port_if_moved
 from shoal.cli.local.directives import effective_values, groups_of, without_secrets
 from shoal.cli.local.failed_start import undoing_first_start
-from shoal.cli.local.folders import is_emptied, require_unused
+from shoal.cli.local.folders import close_folders, is_emptied, require_unused
 from shoal.cli.local.hosts import RemoteAccess, choose_host, explain_wildcard, move_nodes
 from shoal.cli.local.input_files import overridden
 from shoal.cli.local.membership import Membership, read_membership, seed_addresses
@@ -35,7 +35,15 @@ from shoal.cli.local.port_change import change_ports, finish_port_change, shift_
 from shoal.cli.local.ports import require_free_ports, require_free_socket
 from shoal.cli.local.single_nodes import require_restartable, start_node
 from shoal.cli.local.startup import NotReadyError, until_loaded, when_ready
-from shoal.cli.local.state import LocalCluster, load_state, locked, node_directory, require_state, save_state
+from shoal.cli.local.state import (
+    PRIVATE,
+    LocalCluster,
+    load_state,
+    locked,
+    node_directory,
+    require_state,
+    save_state,
+)
 from shoal.cli.local.storage_switch import turn_aof_off
 from shoal.cli.local.voting import let_replicas_vote
 from shoal.cli.local.watchdog import stop_nodes_if_killed
@@ -160,7 +168,7 @@ def _reserved(directory: Path) -> Iterator[None]:
     """Lock the directory, even a new one, so that two commands cannot start the same nodes."""
     with ExitStack() as cleanup:
         with suppress(OSError):  # it exists, or saving cluster.json will say what is wrong
-            directory.mkdir(parents=True)
+            directory.mkdir(PRIVATE, parents=True)
             cleanup.callback(_remove_if_empty, directory)
         with locked(directory):
             yield
@@ -176,6 +184,7 @@ async def _ensure_all_running(
 ) -> int:
     """For `--ensure`: start or resume the nodes that still belong to the cluster, and print the banner."""
     began = trio.current_time()
+    close_folders(directory, cluster)
     members = read_membership(directory, cluster)
     for port in members.intact.ports:
         process = cluster.process_of(port)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import secrets
 import warnings
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
@@ -312,10 +313,11 @@ class ClusterNodes(NodeGroup):
         count = self._data_node_count + self._witness_count
         plain_ports = self._reserve_plain_ports(count, cleanup) if self._is_plain else [0] * count
         plain_directive = PLAIN_TLS_PORT if self._uses_tls else PLAIN_PORT
+        secret = {"cluster-secret": secrets.token_hex(24)} if self._password else {}
         processes = []
         for number, plain_port in enumerate(plain_ports):
             port = reserve_port(cleanup, self._fixed_ports.first_node if number == 0 else 0)
-            defaults = {**_DEFAULTS, "cluster-port": reserve_port(cleanup)}
+            defaults = {**_DEFAULTS, **secret, "cluster-port": reserve_port(cleanup)}
             if number >= self._data_node_count:
                 defaults["cluster-witness"] = True
             if self._primary_count < SAFE_PRIMARIES <= count:  # the primaries alone have no majority

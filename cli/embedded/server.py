@@ -17,6 +17,7 @@ from shoal.cli.embedded.group import NodeGroup, PathName
 from shoal.cli.embedded.process import NodeProcess
 from shoal.cli.embedded.snapshots import SnapshotContents, all_commands
 from shoal.cli.local.directives import effective_values
+from shoal.cli.local.state import PRIVATE, make_private
 from shoal.cli.local.storage import Storage
 from shoal.cli.network.addresses import LOCAL_HOST, MAX_PORT, Address
 from shoal.cli.supervisor.ports import reserve_port
@@ -124,7 +125,7 @@ class Server(NodeGroup):
             address = Address(LOCAL_HOST, reserve_port(cleanup, self._port))
         if self._directory is None:
             return [self._new_process(root / "node", address, {"save": ""})]
-        self._directory.mkdir(parents=True, exist_ok=True)
+        self._directory.mkdir(PRIVATE, parents=True, exist_ok=True)
         process = self._new_process(root / "node", address, {"dir": self._directory})
         process.before_launch = partial(self._update_files, self._directory, process.node_dir)
         return [process]
@@ -132,6 +133,8 @@ class Server(NodeGroup):
     def _update_files(self, directory: Path, node_dir: Path) -> None:
         """Convert between snapshot and AOF if the node would otherwise load the outdated one."""
         storage = Storage.from_values(directory, effective_values(node_dir, ()))
+        if set(directory.iterdir()) <= {storage.snapshot, storage.aof_folder}:  # it serves nothing else
+            make_private(directory)
         is_in_aof = storage.is_data_in_aof()
         if is_in_aof is False and storage.uses_aof:
             with self._converter(directory, appendonly="no", save='""') as converter:

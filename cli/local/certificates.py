@@ -7,7 +7,7 @@ from pathlib import Path
 
 from shoal.cli.atomic_files import replace_file
 from shoal.cli.errors import CliError
-from shoal.cli.local.state import writing_to
+from shoal.cli.local.state import PRIVATE, writing_to
 from shoal.cli.network.tls import TlsOptions
 
 FOLDER = "tls"
@@ -30,7 +30,7 @@ def create_certificates(directory: Path, host: str) -> None:
 
     authority = trustme.CA(organization_name="Shoal")
     with writing_to(directory):
-        directory.mkdir(parents=True, exist_ok=True)
+        directory.mkdir(PRIVATE, parents=True, exist_ok=True)
         partial = Path(tempfile.mkdtemp(prefix=f"{FOLDER}-", dir=directory))
         replace_file(partial / "ca.crt", authority.cert_pem.bytes())
         for name, hosts in (("node", sorted({host, *LOCAL_NAMES})), ("client", ["client.invalid"])):

@@ -15,6 +15,8 @@ from shoal.cli.local.state import (
     SETTINGS_FILE,
     STATE_FILE,
     LocalCluster,
+    default_root,
+    make_private,
     node_directory,
 )
 from shoal.cli.local.storage import UNUSED_AOF_SUFFIX, Storage
@@ -56,6 +58,16 @@ def require_own_folders(directory: Path, cluster: LocalCluster) -> None:
             raise CliError(
                 f"{node_dir} holds files that shoal up may not have made; choose another --dir or --port"
             )
+
+
+def close_folders(directory: Path, cluster: LocalCluster) -> None:
+    """Make the tool's existing folders private. The user may have made a --dir, so that keeps its mode."""
+    for port in cluster.ports:
+        make_private(node_directory(directory, port))
+    with suppress(CliError):  # the user has no home folder
+        if directory.parent == default_root():
+            make_private(directory)
+            make_private(directory.parent)
 
 
 def is_emptied(directory: Path, cluster: LocalCluster) -> bool:

@@ -14,7 +14,14 @@ from pathlib import Path
 from shoal.cli.atomic_files import replace_file
 from shoal.cli.errors import CliError
 from shoal.cli.local.directives import effective_values
-from shoal.cli.local.state import CONFIG_FILE, REPLACES_FILE, LocalCluster, node_directory, writing_to
+from shoal.cli.local.state import (
+    CONFIG_FILE,
+    PRIVATE,
+    REPLACES_FILE,
+    LocalCluster,
+    node_directory,
+    writing_to,
+)
 from shoal.cli.local.storage import Storage
 from shoal.cli.network.addresses import Address
 from shoal.cli.topology.views import NodeEntry, parse_cluster_nodes
@@ -108,7 +115,7 @@ def mark_lost(directory: Path, members: Membership) -> None:
     with writing_to(directory):
         for port, entry in members.lost.items():
             node_dir = node_directory(directory, port)
-            node_dir.mkdir(exist_ok=True)
+            node_dir.mkdir(PRIVATE, exist_ok=True)
             replace_file(node_dir / REPLACES_FILE, entry.id.encode())
 
 

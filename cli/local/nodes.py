@@ -15,6 +15,7 @@ import trio
 from shoal.cli.errors import CliError
 from shoal.cli.local.certificates import create_certificates, node_directives
 from shoal.cli.local.directives import NODE_TIMEOUT, effective_values, values_of
+from shoal.cli.local.folders import close_folders
 from shoal.cli.local.hosts import announcement
 from shoal.cli.local.input_files import with_pinned_location
 from shoal.cli.local.ports import EXTRA_PORTS, extra_port, plain_directive, url_port
@@ -23,6 +24,7 @@ from shoal.cli.local.shared_port import remove_unused_socket, sharing_variables
 from shoal.cli.local.state import (
     CONFIG_FILE,
     LOG_FILE,
+    PRIVATE,
     SETTINGS_FILE,
     LocalCluster,
     locked,
@@ -72,6 +74,7 @@ class LocalNodes:
 
     def start(self, ports: Sequence[int]) -> dict[int, ProcessIdentity]:
         """Start these nodes. Raises CliError if the program cannot run or the directory is not writable."""
+        close_folders(self._directory, self._cluster)
         with writing_to(self._directory):
             launches = [self._prepare(port) for port in ports]
         python_path = os.pathsep.join(self._command.python_path)
@@ -92,7 +95,7 @@ class LocalNodes:
     def _prepare(self, port: int) -> Launch:
         """Create a node's directory and files, and return its command line. Raises OSError."""
         node_dir = node_directory(self._directory, port)
-        node_dir.mkdir(parents=True, exist_ok=True)
+        node_dir.mkdir(PRIVATE, parents=True, exist_ok=True)
         (node_dir / OUTPUT_FILE).write_bytes(b"")
         settings = node_dir / SETTINGS_FILE
         # A file left by an interrupted first start may have different settings, so replace it.

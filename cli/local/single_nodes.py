@@ -17,6 +17,7 @@ from shoal.cli.local.plug_ins import search_path
 from shoal.cli.local.port_change import finish_port_change
 from shoal.cli.local.ports import require_free_ports
 from shoal.cli.local.state import (
+    PRIVATE,
     SETTINGS_FILE,
     LocalCluster,
     locked,
@@ -90,7 +91,7 @@ async def start_new_node(directory: Path, address: Address, seed_port: int, cred
             save_state(directory, cluster)
             node_dir = node_directory(directory, port)
             with writing_to(directory):
-                node_dir.mkdir(exist_ok=True)
+                node_dir.mkdir(PRIVATE, exist_ok=True)
                 shutil.copy(node_directory(directory, seed_port) / SETTINGS_FILE, node_dir)
         if not cluster.process_of(port).is_alive():
             await start_node(directory, cluster, port, credentials)

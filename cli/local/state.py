@@ -26,6 +26,8 @@ CONFIG_FILE = "nodes.conf"
 SETTINGS_FILE = "server.conf"
 REPLACES_FILE = "replaces"
 """Holds the ID of a lost node until the empty one in this folder has taken its place."""
+PRIVATE = 0o700
+"""The mode of each folder that the tool makes. Snapshots and AOFs have all keys, and need no password."""
 _LOCKED: ContextVar[Path | None] = ContextVar("locked", default=None)
 NO_PROCESS = ProcessIdentity(0, "")
 
@@ -202,7 +204,7 @@ def folder_in_use(cluster: LocalCluster) -> Path | None:
 def save_state(directory: Path, cluster: LocalCluster) -> None:
     """Write cluster.json. Only its owner can read directives, since they may hold a password."""
     with writing_to(directory):
-        directory.mkdir(parents=True, exist_ok=True)
+        directory.mkdir(PRIVATE, parents=True, exist_ok=True)
         fields = asdict(replace(cluster, directory=str(directory.resolve())))
         write_json(directory / STATE_FILE, fields, 0o600 if cluster.directives else 0o666)
     add_to_index(directory, cluster)
@@ -234,7 +236,7 @@ def add_to_index(directory: Path, cluster: LocalCluster) -> None:
         folder = str(directory.resolve())
         name = hashlib.sha256(ascii((folder, directory.stat().st_ino, cluster.run_id)).encode()).hexdigest()
         path = _index_folder() / f"{name[:32]}.json"
-        path.parent.mkdir(0o700, parents=True, exist_ok=True)
+        path.parent.mkdir(PRIVATE, parents=True, exist_ok=True)
         write_json(path, asdict(replace(cluster, directory=folder, directives=())), 0o600)
         for other, entry in read_index().items():
             if other != path and entry.directory == folder and not entry.alive:
@@ -280,6 +282,13 @@ def writing_to(directory: Path) -> Iterator[None]:
         raise CliError(
             f"cannot write to {directory} ({problem.strerror}); choose another folder with --dir"
         ) from problem
+
+
+def make_private(folder: Path) -> None:
+    """Close an existing folder to other users, unless it is missing or its file system has no modes."""
+    with suppress(OSError):
+        if folder.stat().st_mode & 0o077:
+            folder.chmod(PRIVATE)
 
 
 def node_directory(directory: Path, port: int) -> Path:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from shoal import Cluster, Server
 from shoal.cli.local.directives import effective_values
 from shoal.cli.local.settings import change_settings, remove_setting
 from tests.cli.conftest import client, shoal, shoal_process
@@ -84,3 +85,32 @@ def test_another_server_gets_no_generated_secret_but_keeps_a_chosen_one(local):
     assert "Only --tls closes it" in shoal_process(*local.argv("up", *PAIR, "--server", "false")).out
     saved = [effective_values(settings_file(local, index).parent, ()).get(SECRET) for index in (0, 1)]
     assert saved == [None, "sixteen-characters"]
+
+
+def test_new_and_existing_folders_are_private(local):
+    def modes() -> list[int]:
+        return [folder.stat().st_mode & 0o777 for folder in (local.directory, local.home)]
+
+    local.succeeds("up", *ALONE)
+    assert modes() == [0o700, 0o700]
+    for start in (lambda: local.on_node("restart"), lambda: local.run("up", "--ensure")):
+        local.directory.chmod(0o755)
+        local.home.chmod(0o755)
+        assert start().status == 0
+        assert modes() == [0o755, 0o700]  # the user may have made --dir
+
+
+def test_the_api_closes_its_bus_and_a_folder_that_has_only_its_data(tmp_path):
+    with Cluster(primaries=1, replicas=1, password="hush") as cluster:
+        found = set()
+        for node in cluster.nodes:
+            with client(f"{node.host}:{node.port}", password="hush") as connection:
+                found.add(connection.config_get(SECRET)[SECRET])
+        assert len(found) == 1 and found != {""}
+    folder = tmp_path / "data"
+    for other_files, mode in (([], 0o700), ([], 0o700), (["notes"], 0o755)):
+        for name in other_files:
+            (folder / name).touch()
+        with Server(directory=folder):
+            assert folder.stat().st_mode & 0o777 == mode
+        folder.chmod(0o755)
