@@ -18,6 +18,7 @@ import trio
 from shoal.cli.commands.lost_folders import replace_lost_nodes
 from shoal.cli.commands.why import run_why
 from shoal.cli.console.output import Printer
+from shoal.cli.console.wording import count
 from shoal.cli.errors import CliError, ConnectionLostError
 from shoal.cli.local.banner import Banner, Start, read_banner
 from shoal.cli.local.bus_secret import protect_bus
@@ -64,7 +65,7 @@ async def run_up(
     *,
     detach: bool,
     ensure: bool,
-) -> int:
+) -> None:
     """Start the nodes, and supervise them unless `detach` is set. With `ensure`, they may run already."""
     with ExitStack() as starting:
         starting.enter_context(_reserved(directory))
@@ -85,31 +86,30 @@ async def run_up(
         command = choose_command(request, cluster, directory, credentials)
         if cluster.alive and cluster.formed:
             require_in_effect(request, cluster, command)
-            return await _ensure_all_running(cluster, directory, credentials, printer)
+            await _ensure_all_running(cluster, directory, credentials, printer)
+            return
         await stop_processes(directory, cluster.alive)  # left by a first start that was killed
-        _check_folders(cluster, directory, printer)
+        _require_files(cluster, directory)
         cluster = _assign_addresses(request, cluster, directory, command, credentials, printer)
         _explain_settings(request, cluster, command, printer)
         command = protect_bus(directory, cluster, command, credentials, printer)
         with undoing_first_start(directory, cluster):
-            return await _start(cluster, directory, command, credentials, printer, starting, detach=detach)
+            await _start(cluster, directory, command, credentials, printer, starting, detach=detach)
 
 
 def _is_interactive(printer: Printer) -> bool:
     return printer.is_terminal and not printer.as_json and sys.stdin.isatty()
 
 
-def _check_folders(cluster: LocalCluster, directory: Path, printer: Printer) -> None:
-    """Say so if all data is gone. Raises CliError for a cluster, which has lost its layout too."""
-    if not is_emptied(directory, cluster):
-        return
-    if cluster.standalone:
-        printer.warning("The files of this server are gone, so it starts with default settings and no keys.")
-        return
-    raise CliError(
-        f"the files of all nodes are gone from {directory}; restore them, or give up their keys",
-        [f"For a new cluster, first run: shoal down --delete --dir {shlex.quote(str(directory))}"],
-    )
+def _require_files(cluster: LocalCluster, directory: Path) -> None:
+    """Raise CliError if all data is gone. The nodes would start without their keys and their password."""
+    if is_emptied(directory, cluster):
+        whose = "this server" if cluster.standalone else "all nodes"
+        delete = f"shoal down --delete --dir {shlex.quote(str(directory))}"
+        raise CliError(
+            f"the files of {whose} are gone from {directory}; restore them, or give up their keys",
+            [f"For a new {cluster.kind}, first run: {delete}"],
+        )
 
 
 def _assign_addresses(
@@ -181,7 +181,7 @@ def _remove_if_empty(directory: Path) -> None:
 
 async def _ensure_all_running(
     cluster: LocalCluster, directory: Path, credentials: Credentials, printer: Printer
-) -> int:
+) -> None:
     """For `--ensure`: start or resume the nodes that still belong to the cluster, and print the banner."""
     began = trio.current_time()
     close_folders(directory, cluster)
@@ -206,9 +206,8 @@ async def _ensure_all_running(
             banner = await read_banner(cluster, links, credentials)
     except NotReadyError as failure:
         await _explain(failure, directory, credentials, printer, is_detached=True)
-        return 1
+        return
     banner.print(cluster, directory, trio.current_time() - began, printer, start="running", is_detached=True)
-    return int(bool(printer.errors))
 
 
 async def _start(
@@ -220,7 +219,7 @@ async def _start(
     starting: ExitStack,
     *,
     detach: bool,
-) -> int:
+) -> None:
     """Start all members. `starting` holds the lock, and is closed when they are ready."""
     members = read_membership(directory, cluster)
     began = trio.current_time()
@@ -257,7 +256,7 @@ async def _start(
                 await _explain(failure, directory, credentials, printer, is_detached=detach)
                 if not detach:
                     await _supervise(nodes, signals, printer)
-                return 1
+                return
             cluster = _record_start(directory, command, nodes)
             starting.close()
             _warn_of_shared_directives(command, banner, printer)
@@ -265,10 +264,14 @@ async def _start(
             leave_running = detach
             seconds = trio.current_time() - began
             banner.print(cluster, directory, seconds, printer, start=start, is_detached=detach)
-            return int(bool(printer.errors)) if detach else await _supervise(nodes, signals, printer)
+            if not detach:
+                await _supervise(nodes, signals, printer)
         finally:
-            if not leave_running:
-                await nodes.stop()
+            if not leave_running and (killed := await nodes.stop()):
+                printer.error(
+                    f"Killed {count(killed, 'node')} that neither stopped nor saved data. "
+                    "Unsaved writes are lost."
+                )
 
 
 def _record_start(directory: Path, command: ServerCommand, nodes: LocalNodes) -> LocalCluster:
@@ -360,20 +363,20 @@ async def _bring_up(
         raise
 
 
-async def _supervise(nodes: LocalNodes, signals: AsyncIterator[int], printer: Printer) -> int:
+async def _supervise(nodes: LocalNodes, signals: AsyncIterator[int], printer: Printer) -> None:
     """Wait for a signal or for all nodes to exit. A single exit is only reported; the cluster fails over."""
 
     def report(port: int, status: int) -> None:
         printer.line(f"Node {port} ended with status {status}.")
 
-    async def all_exited() -> int:
+    async def all_exited() -> None:
         await nodes.until_all_exited(report)
         printer.line("All nodes have ended.")
-        return 1 if any(nodes.exited().values()) else 0
+        if any(nodes.exited().values()):
+            printer.fail("a node has ended with an error")
 
-    async def signaled() -> int:
+    async def signaled() -> None:
         await anext(signals)
         printer.line("Stopping all nodes...")
-        return 0
 
-    return await first_of(all_exited, signaled)
+    await first_of(all_exited, signaled)

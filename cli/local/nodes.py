@@ -174,14 +174,15 @@ class LocalNodes:
                     report(port, status)
             await trio.sleep(POLL_SECONDS)
 
-    async def stop(self) -> None:
-        """Stop all nodes, including those that `shoal restart` has replaced."""
+    async def stop(self) -> int:
+        """Stop all nodes, also those that `shoal restart` has replaced. Returns how many were killed."""
         running = [child for child in self._children.values() if child.poll() is None]
         own = {identify(child.pid) for child in running}
         with trio.CancelScope(shield=True):
-            await stop_processes(self._directory, list(own.union(self._saved_processes())))
+            killed = await stop_processes(self._directory, list(own.union(self._saved_processes())))
         for child in running:
             child.wait()
+        return killed
 
     def _saved_processes(self) -> list[ProcessIdentity]:
         """The running nodes in cluster.json, unless a later `shoal up` has started them."""

@@ -138,8 +138,7 @@ async def _check_unmanaged(
         has_all_slots &= not entry.ranges
         absent = f"Node {address} does not answer, and shoal up did not make it"
         if address in cluster.addresses and address.port in members.ids:
-            show = printer.error if entry.ranges else printer.warning
-            show(
+            printer.error(
                 f"The folder of node {address.port} has the files of a node that was replaced. "
                 f"Move it away, and run: {cluster.ensure_command}"
             )

@@ -138,7 +138,7 @@ def test_a_replica_that_lacks_writes_takes_over_only_with_consent(local, tmp_pat
     local.succeeds("down")
     delete(folder(local, 1))
     kept.rename(folder(local, 1))
-    assert "Move it away" in str(local.run("up", "--detach", "--json").document["warnings"])
+    assert "Move it away" in str(local.run("up", "--detach", "--json").document["errors"])
 
 
 def test_restart_replaces_a_node_and_finishes_an_interrupted_replacement(local, monkeypatch):
@@ -177,6 +177,15 @@ def test_data_without_an_identity_is_not_overwritten(local):
     for index in (0, 1):
         delete(folder(local, index))
     assert "the files of all nodes are gone" in local.fails("up", "--detach")
+
+
+def test_a_standalone_server_does_not_start_without_its_files(local):
+    local.succeeds("up", "--detach", "--standalone")
+    local.succeeds("down")
+    delete(folder(local, 0))
+    assert "the files of this server are gone" in local.fails("up", "--detach")
+    local.succeeds("down", "--delete")
+    local.succeeds("up", "--detach", "--standalone")
 
 
 def test_restart_keeps_the_only_copy_in_memory(local):

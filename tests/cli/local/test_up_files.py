@@ -67,7 +67,8 @@ def test_an_included_file_that_turns_the_aof_on_loses_no_key(local, project):
 def test_the_folder_of_an_earlier_release_keeps_the_dir_of_its_included_file(local, project):
     file = project / "redis.conf"
     file.write_text(f'dir "{project}"\n')
-    local.directory.mkdir()
+    local.home.mkdir(parents=True)
+    (local.home / "server.conf").touch()
     record = {"host": "127.0.0.1", "ports": [local.port], "primaries": 1, "replicas": 0, "formed": True}
     record |= {"processes": [], "standalone": True, "directives": ["--include", str(file)]}
     (local.directory / "cluster.json").write_text(json.dumps(record))
