@@ -7,6 +7,8 @@ won, each restart would undo what is shared.
 The rule: a node notes what it has started with, or has written itself. Another value at a member's next start
 is an edit. It is in force on that node at once, because it may be what lets the node reach the others. Then
 it becomes a shared change, with a deduplication entry, so that other nodes with that edit do not repeat it.
+The exception: no node knows when its files were edited. So an edit never revives or enables a user that a
+command has revoked, which may have come later (`_is_revoked`).
 
 An entry's `counter` is its version, its key is a kind and a name, and an empty value means that it is deleted
 (`entries.py`). A draft is shared only if the node becomes one of a new cluster's first primaries
@@ -117,7 +119,7 @@ class ConfigEdits:
                 self._pending[key] = digests
                 self._store.drafts.pop(key, None)
         self._drop_shared_edits()
-        return self._differing(self._pending)
+        return self._edited(self._pending)
 
     def forget_edits(self) -> None:
         """Discard pending edits, so that a node outside a cluster imposes nothing on one that it joins."""
@@ -137,7 +139,7 @@ class ConfigEdits:
         self._is_reviewed = True
         self._counter_at_review = self._store.table.counter
         self._restore(self._drop_shared_edits())
-        self._store.apply(self._differing(self._pending))
+        self._store.apply(self._edited(self._pending))
         self._entries_at_review = {key: self._store.table.get(key) for key in self._pending}
         self.save()
         has_users = bool(self._context.config.aclfile or self._context.config.users)
@@ -176,6 +178,32 @@ class ConfigEdits:
             if value != entry.value:
                 changed.append(entry._replace(value=value))
         return changed
+
+    def _edited(self, keys: Iterable[Key]) -> list[Entry]:
+        """Return what the pending edits of these names change. A revoked user stays deleted, or off."""
+        changed = []
+        for new in self._differing(keys):
+            old = self._store.table.entries[new.key]
+            value = new.value
+            if self._is_revoked(old):
+                value = tuple(b"off" if rule == b"on" else rule for rule in value) if old.value else ()
+            if value != old.value:
+                changed.append(new._replace(value=value))
+        return changed
+
+    def _is_revoked(self, entry: Entry) -> bool:
+        """Whether a command has deleted or disabled an edited user, and the edit may be older than that.
+
+        It is known to be newer if this node's files have agreed with the entry in between.
+        """
+        if entry.kind != USER or b"on" in entry.value:
+            return False
+        dedup = self._store.table.get(_dedup_key(entry.key, entry.value))
+        is_from_file = dedup is not None and dedup.counter == entry.counter
+        was_in_own_files = _digest(entry.key, entry.value) in self._pending[entry.key]
+        return not (
+            is_from_file or (was_in_own_files and self._seen_dedups.get(entry.key, 0) > entry.counter)
+        )
 
     def _drop_shared_edits(self) -> list[Key]:
         """Drop the pending edits that already have a dedup entry, and return their keys.
@@ -218,7 +246,12 @@ class ConfigEdits:
         """
         self._restore(self._drop_shared_edits())
         for key in [key for key in self._entries_at_review if key in self._pending]:
-            changed = self._differing([key])
+            if self._differing([key]) != (changed := self._edited([key])):
+                self._context.log(
+                    Level.WARNING,
+                    f"A command has revoked {describe([key])}, which an edit cannot undo."
+                    " Use ACL SETUSER or ACL LOAD for that",
+                )
             problem = self._why_refused(changed[0]) if changed else ""
             if problem:
                 self._context.log(Level.WARNING, f"The edit of {describe([key])} has no effect: {problem}")
