@@ -19,7 +19,7 @@ from shoal.cli.local.folders import close_folders
 from shoal.cli.local.hosts import announcement
 from shoal.cli.local.input_files import with_pinned_location
 from shoal.cli.local.ports import EXTRA_PORTS, extra_port, plain_directive, url_port
-from shoal.cli.local.settings import change_settings, write_settings
+from shoal.cli.local.settings import change_settings, upgrade_plain_settings, write_settings
 from shoal.cli.local.shared_port import remove_unused_socket, sharing_variables
 from shoal.cli.local.state import (
     CONFIG_FILE,
@@ -202,6 +202,7 @@ def _convert_to_plain(node_dir: Path) -> None:
     if "cluster-whole-databases" not in saved:
         missing = {name: value for name, value in PLAIN_DIRECTIVES.items() if name not in saved}
         change_settings(node_dir / SETTINGS_FILE, missing)
+    upgrade_plain_settings(node_dir / SETTINGS_FILE)
 
 
 async def stop_processes(

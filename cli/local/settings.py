@@ -20,6 +20,7 @@ from shoal.cli.topology.slot_plans import durable_replicas
 from shoal.support.text_files import read_text
 
 _DEFAULT_NODE_TIMEOUT_MS = 5000
+_PLAIN_FORMAT = "# Set up for shoal up --plain 0.8\n"
 _PLAIN = frozenset(b"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789")
 
 
@@ -105,6 +106,17 @@ def remove_setting(path: Path, name: str) -> None:
 
 def _text_without(path: Path, names: Iterable[str]) -> str:
     return re.sub(rf"(?mi)^({'|'.join(names)})\s.*\n?", "", read_text(path)).rstrip("\n") + "\n"
+
+
+def upgrade_plain_settings(path: Path) -> None:
+    """Remove `cluster-plain-split-transactions`, which `shoal up --plain` wrote before 0.8. Raises OSError.
+
+    A comment records that this is done, so a value that the user saves later stays.
+    """
+    text = read_text(path)
+    if _PLAIN_FORMAT not in text:
+        kept = re.sub(r"(?m)^cluster-plain-split-transactions yes$\n?", "", text)
+        _write(path, _PLAIN_FORMAT + kept, {})
 
 
 def _write(path: Path, kept: str, settings: Mapping[str, str]) -> None:

@@ -14,7 +14,6 @@ from shoal.cluster.slots import home_slot, slot_ranges
 PLAIN_DIRECTIVES = {
     "cluster-whole-databases": "yes",
     "cluster-databases": "16",
-    "cluster-plain-split-transactions": "yes",
     "cluster-shared-state": "yes",
     # Otherwise a shard that is down stops the databases of all others.
     "cluster-require-full-coverage": "no",

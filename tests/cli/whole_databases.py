@@ -31,8 +31,15 @@ def cluster(running: Cluster) -> Cluster:
     """Databases 0 to 3 have the same names with other values. 2, 1 and 3 live on the shards in order."""
     running.reset()
     for db in range(4):
-        plain(running.plain_node.plain_port, db).mset({**KEYS, "db": db})
+        fill(running.plain_node.plain_port, db)
     return running
+
+
+def fill(plain_port: int, db: int) -> None:
+    pipeline = plain(plain_port, db).pipeline(transaction=False)
+    for key, value in {**KEYS, "db": db}.items():
+        pipeline.set(key, value)
+    pipeline.execute()
 
 
 def contents(cluster: Cluster) -> list[dict[str, str]]:

@@ -107,7 +107,7 @@ def test_the_backup_of_a_cluster_is_a_snapshot_too(tmp_path: Path) -> None:
     with shoal.Cluster(primaries=2, replicas=0, plain=True) as cluster:
         for db in (0, 1):
             with cluster.plain_client(db) as client:
-                client.mset({"a": db, "b": db})
+                client.pipeline(transaction=False).set("a", db).set("b", db).execute()
         with cluster.plain_client() as client:
             client.execute_command("FT.CREATE", "index", "SCHEMA", "name", "TEXT")
         run_python(tmp_path, "-m", "shoal", "backup", f"{cluster.host}:{cluster.port}", "backup")

@@ -106,6 +106,8 @@ cdef class Forwarder:
         if slot == SEVERAL_SLOTS:
             if strategy != SPLIT or client.exclusive_slot >= 0:
                 return False
+            if self._command.may_grow and not self._config.cluster_plain_split_transactions:  # MSET
+                return False
             if not self._splitter.send(client, &self._request):
                 return False
             share[0] = ahead

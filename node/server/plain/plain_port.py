@@ -314,7 +314,10 @@ class PlainPort:
         So does a pop under `at-least-once-pops`: if that upstream breaks, the primary pushes the element
         back.
         """
-        parts = parts_of(entry, argv) if client.is_sharded else Parts({client.database_slot: argv})
+        if client.is_sharded:
+            parts = parts_of(entry, argv, splits_writes=self._context.config.cluster_plain_split_transactions)
+        else:
+            parts = Parts({client.database_slot: argv})
         requests = [
             Request(
                 encode_command(part),

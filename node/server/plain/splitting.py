@@ -16,9 +16,11 @@ from shoal.node.server.plain.merges import Merge
 from shoal.node.server.state.command_entry import ANY_SLOT, SEVERAL_SLOTS, CommandEntry
 
 CROSS_SLOT = (
-    "CROSSSLOT Keys in request don't hash to the same slot. Database 0 is spread over all shards: use a hash"
-    " tag, or a database above 0 with cluster-whole-databases yes. After shoal up --plain, end the URL in /1."
+    "CROSSSLOT Keys in request don't hash to the same slot. Database 0 is spread over all shards. Use"
+    " database 1 by ending the URL in /1 (with cluster-whole-databases yes), or give the keys one hash tag."
 )
+_DELETIONS = ("DEL", "UNLINK")
+"""These are split by default. A full shard takes them, and repeating a partial one completes it."""
 _MERGES = {"response_policy:agg_sum": merges.total, "response_policy:all_succeeded": merges.first}
 
 
@@ -36,8 +38,11 @@ def may_split(entry: CommandEntry) -> bool:
     return entry.key_slice is not None and (is_declared or entry.spec.name in ("JSON.MGET", "FT.MGET"))
 
 
-def parts_of(entry: CommandEntry, argv: Arguments) -> Parts:
-    """Split a command by slot. Raises CommandError if it has to be atomic across slots."""
+def parts_of(entry: CommandEntry, argv: Arguments, *, splits_writes: bool) -> Parts:
+    """Split a command by slot. Raises CommandError if it has to be atomic across slots.
+
+    A write such as MSET has to be, unless `splits_writes` says that the user has given that up.
+    """
     slot = entry.slot(argv) if entry.names_keys else ANY_SLOT
     if slot != SEVERAL_SLOTS:
         return Parts({slot: argv})
@@ -47,6 +52,8 @@ def parts_of(entry: CommandEntry, argv: Arguments) -> Parts:
     start, end, step = keys.indices(len(argv))
     if (end - start) % step:
         raise CommandError(f"ERR wrong number of arguments for '{entry.spec.full_name}' command")
+    if entry.is_write and entry.spec.name not in _DELETIONS and not splits_writes:
+        raise CommandError(CROSS_SLOT)
     positions: dict[int, list[int]] = defaultdict(list)
     for position in range(start, end, step):
         positions[key_slot(argv[position])].append(position)

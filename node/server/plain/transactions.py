@@ -174,7 +174,7 @@ def outcome_of(replies: bytes) -> bytes:
 def _split(config: Config, transaction: Transaction, exec_: Arguments) -> Operation:
     """Split a transaction into one for each slot. A command without keys stays with the one before it."""
     queued: dict[int, list[tuple[CommandEntry, Arguments]]] = defaultdict(list)
-    commands = [parts_of(entry, argv) for entry, argv in transaction.queued]
+    commands = [parts_of(entry, argv, splits_writes=True) for entry, argv in transaction.queued]
     slot = next(slot for parts in commands for slot in parts.by_slot if slot != ANY_SLOT)
     for index, (entry, argv) in enumerate(transaction.queued):
         if ANY_SLOT in commands[index].by_slot:

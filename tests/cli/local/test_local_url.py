@@ -157,6 +157,23 @@ def test_any_start_finishes_a_conversion_that_was_interrupted(local, monkeypatch
     shutil.copytree(local.directory, tmp_path / "copy")  # it fails on a socket
 
 
+def test_a_folder_of_0_7_stops_splitting_until_its_user_asks_for_that(local):
+    split = "cluster-plain-split-transactions"
+    local.succeeds("up", *ALONE, "--plain-port", 0)
+    local.ask("SET", "key", "kept")
+    local.succeeds("down")
+    settings = local.home / "server.conf"
+    of_0_7 = [line for line in settings.read_text().splitlines(keepends=True) if not line.startswith("#")]
+    settings.write_text("".join(of_0_7) + f"{split} yes\n")
+    local.succeeds("up", "--detach")
+    assert (local.ask("CONFIG", "GET", split), local.ask("GET", "key")) == ({split: "no"}, "kept")
+    local.ask("CONFIG", "SET", split, "yes")
+    local.ask("CONFIG", "REWRITE")
+    local.succeeds("down")
+    local.succeeds("up", "--detach")
+    assert local.ask("CONFIG", "GET", split) == {split: "yes"}
+
+
 def test_the_line_about_queues_can_be_pasted(local):
     banner = local.succeeds("up", *ALONE, "--plain-port", free_ports(3)[0])
     url = local.run("status", "--json").document["url"]

@@ -44,7 +44,8 @@ def test_redis_exporter_counts_all_keys(cluster: shoal.Cluster) -> None:
     for database in range(4):
         with cluster.plain_client(database) as client:
             client.flushdb()
-            client.mset({f"key{number}": 1 for number in range(30)})
+            for number in range(30):
+                client.set(f"key{number}", 1)
     port = free_port()
     with serving(port, EXPORTER, f"-redis.addr={cluster.plain_url()}"):
         metrics = get(port, "/metrics")[1]

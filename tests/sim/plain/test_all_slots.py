@@ -13,7 +13,7 @@ SLOT = key_slot(A.encode())
 
 @pytest.fixture
 def cluster():
-    cluster = PlainCluster()
+    cluster = PlainCluster(cluster_plain_split_transactions=True)
     assert cluster.plain()("MSET", A, 1, B, 1, C, 1) == cluster.plain(1)("SET", "job", 1) == "OK"
     return cluster
 

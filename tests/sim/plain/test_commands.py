@@ -76,8 +76,8 @@ def test_clients_of_one_identity_share_a_link(cluster):
     assert cluster.links_on(cluster.owner(A)) == 1
 
 
-def test_mget_and_its_kin_are_split(cluster):
-    client = cluster.plain()
+def test_mget_and_its_kin_are_split():
+    client = PlainCluster(cluster_plain_split_transactions=True).plain()
     assert client("MSET", A, 1, B, 2, C, 3, "{a}x", 4) == "OK"
     assert client("MGET", C, A, "none", B, "{a}x", A) == ["3", "1", None, "2", "4", "1"]
     assert client("EXISTS", A, B, A, "none") == 3
@@ -91,7 +91,7 @@ def test_mget_and_its_kin_are_split(cluster):
 )
 def test_what_must_be_atomic_across_slots_gets_advice(cluster, line):
     (reply,) = cluster.plain().pipeline(line)
-    assert reply.startswith("CROSSSLOT") and "a database above 0" in reply
+    assert reply.startswith("CROSSSLOT") and "database 1" in reply and "hash tag" in reply
 
 
 @pytest.mark.parametrize("database", [0, 1])
@@ -99,7 +99,8 @@ def test_swapdb_is_refused_with_the_reason(cluster, database):
     assert "another shard" in cluster.plain(database)("SWAPDB", 0, 1)
 
 
-def test_a_split_write_that_fails_in_part_says_so(cluster):
+def test_a_split_write_that_fails_in_part_says_so():
+    cluster = PlainCluster(cluster_plain_split_transactions=True)
     cluster.ask(cluster.owner(A), "CONFIG", "SET", "maxmemory", 1)
     assert cluster.plain()("MSET", A, 1, "{a}x", 2).startswith("OOM")
     assert cluster.plain()("MSET", A, 1, B, 2).startswith("ERR The command has run only in part")
@@ -108,7 +109,7 @@ def test_a_split_write_that_fails_in_part_says_so(cluster):
 def test_commands_on_the_database_cover_all_shards_and_no_other_database(cluster):
     client, other = cluster.plain(), cluster.plain(1)
     other("SET", "job", 1)
-    client("MSET", A, 1, B, 2, C, 3)
+    client.pipeline(f"SET {A} 1", f"SET {B} 2", f"SET {C} 3")
     assert sorted(client("KEYS", "*")) == sorted(scan_all(client)) == sorted(KEYS)
     assert {client("RANDOMKEY") for _ in range(30)} == set(KEYS)
     assert client.pipeline("FLUSHDB", "DBSIZE", "RANDOMKEY") == ["OK", 0, None]
@@ -247,8 +248,8 @@ def test_a_script_that_returns_a_redirect_is_not_sent_again(cluster):
     assert client("GET", A) == "1"
 
 
-def test_client_reply_silences_forwarded_commands(cluster):
-    client = cluster.plain()
+def test_client_reply_silences_forwarded_commands():
+    client = PlainCluster(cluster_plain_split_transactions=True).plain()
     for command in (("CLIENT", "REPLY", "SKIP"), ("INCR", A), ("INCR", A), ("CLIENT", "REPLY", "OFF")):
         client.send(*command)
     client.send("MSET", B, 1, C, 1)

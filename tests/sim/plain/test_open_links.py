@@ -17,7 +17,8 @@ def with_open_links(cluster, database=0):
 
 
 def test_split_commands_agree_with_a_whole_database_while_a_slot_moves_key_by_key():
-    cluster, rng, slot = PlainCluster(0), Random(1), key_slot(A.encode())
+    cluster = PlainCluster(0, cluster_plain_split_transactions=True)
+    rng, slot = Random(1), key_slot(A.encode())
     spread, whole = with_open_links(cluster), with_open_links(cluster, 1)
     names = [A, *(f"{{{number % 20}}}{number}" for number in range(40))]
     for turn in range(40):
@@ -34,7 +35,7 @@ def test_split_commands_agree_with_a_whole_database_while_a_slot_moves_key_by_ke
 
 
 def test_a_full_shard_gives_the_same_errors():
-    cluster = PlainCluster(0)
+    cluster = PlainCluster(0, cluster_plain_split_transactions=True)
     cluster.ask(cluster.owner(A), "CONFIG", "SET", "maxmemory", 1)
     for lines in ([f"MSET {A} 1 {B} 2"], [f"MSET {A} 1 {B}"], ["MULTI", f"GET {A}", f"INCR {A}", "EXEC"]):
         replies = cluster.plain().pipeline(*lines)

@@ -32,6 +32,38 @@ def test_a_transaction_across_slots_is_refused_whole(cluster):
     assert client("DBSIZE") == 0
 
 
+WRITES_ACROSS_SLOTS = [
+    f"MULTI;DECRBY {A} 10;INCRBY {B} 10;EXEC",
+    f"MULTI;MSET {B} 1 {A} 1;EXEC",
+    f"MSET {A} 1 {B} 1",
+    f"MSETNX {{a}}new 1 {{{B}}}new 1",
+    f"MSETEX 2 {A} 1 {B} 1 EX 60",
+    f"JSON.MSET {{a}}new $ 1 {{{B}}}new $ 1",
+    f"TS.MADD {{a}}new 1 1 {{{B}}}series 1 1",
+]
+
+
+@pytest.mark.parametrize("trouble", ["CONFIG SET maxmemory 1", "CLIENT PAUSE 60000 WRITE"])
+def test_no_write_runs_in_part_while_a_shard_is_full_or_paused(cluster, trouble):
+    client = cluster.plain()
+    client.pipeline(f"SET {A} 100", f"SET {B} 100", f"TS.CREATE {{{B}}}series")
+    cluster.ask(cluster.owner(A), *trouble.split())
+    for lines in WRITES_ACROSS_SLOTS:
+        client("MGET", A, B)  # with open upstreams, compiled code takes the next command
+        refusal = client.pipeline(*lines.split(";"))[-1]
+        assert refusal.startswith("CROSSSLOT") and "database 1" in refusal, lines
+    assert client.pipeline(f"MGET {A} {B}", "DBSIZE", f"TS.GET {{{B}}}series") == [["100", "100"], 3, []]
+
+
+def test_a_deletion_across_slots_says_if_it_ran_in_part_and_can_be_repeated(cluster):
+    client = cluster.plain()
+    client.pipeline(f"SET {A} 1", f"SET {B} 1")
+    cluster.ask(cluster.owner(A), "CONFIG", "SET", "min-replicas-to-write", 2)
+    assert client("DEL", A, B).startswith("ERR The command has run only in part")
+    cluster.ask(cluster.owner(A), "CONFIG", "SET", "min-replicas-to-write", 0, "maxmemory", 1)
+    assert client.pipeline(f"UNLINK {A} {B}", "DBSIZE") == [1, 0]
+
+
 def test_a_split_transaction_splits_its_commands_too():
     client = PlainCluster(cluster_plain_split_transactions=True).plain()
     lines = ["ECHO first", f"MSET {A} 1 {B} 2", f"EXPIRE {B} 9", "PING", f"MGET {B} {C} {A}", f"DEL {A} {B}"]

@@ -82,7 +82,7 @@ def test_info_says_that_it_lacks_a_shard_and_waits_for_it_once_at_most(fault):
 
 def test_info_is_whole_beside_a_full_or_paused_shard_and_after_a_failover(cluster):
     client = cluster.plain()
-    client.pipeline(f"MSET {A} 1 {B} 1 {C} 1", "INFO", "WAIT 1 0")
+    client.pipeline(*(f"SET {key} 1" for key in KEYS), "INFO", "WAIT 1 0")
     successor = cluster.shards[1][1]
     cluster.owner(C).kill()
     cluster.run_until(lambda: cluster.entry.view.nodes[successor.id].owns_slots, "the replica takes over")
@@ -128,7 +128,7 @@ def test_a_primary_of_an_earlier_release_still_counts():
     cluster = PlainCluster(0)
     client, listener = cluster.plain(), cluster.plain(1)
     make_older(cluster.home(1))
-    client("MSET", A, 1, B, 1, C, 1)
+    client.pipeline(*(f"SET {key} 1" for key in KEYS))
     listener.pipeline("SUBSCRIBE news", "PSUBSCRIBE n*")
     assert keys_in(client.info("INFO")) == {"db0": 3}
     assert client.pipeline("PUBSUB NUMSUB news", "PUBSUB NUMPAT") == [["news", 1], 1]
@@ -204,7 +204,8 @@ def test_pubsub_counts_each_subscriber_and_pattern_once(cluster):
 # --- logs and reports ------------------------------------------------------------------------------
 
 
-def test_logs_and_reports_cover_all_shards(cluster):
+def test_logs_and_reports_cover_all_shards():
+    cluster = PlainCluster(cluster_plain_split_transactions=True)
     client = cluster.plain()
     client.pipeline(
         f"MSET {A} 1 {B} 1 {C} 1", "CONFIG SET slowlog-log-slower-than 0", "SLOWLOG RESET", "KEYS *"
@@ -295,7 +296,7 @@ def test_a_wide_pattern_in_a_whole_database_outlives_the_faults_of_other_shards(
         fault(cluster.owner(A))
         client("GET", A)
         cluster.run(1500)
-        client("MSET", A, 1, B, 1, C, 1)
+        client.pipeline(*(f"SET {key} 1" for key in KEYS))
         cluster.run(100)
         assert sorted(message[-1] for message in listener.drain()) == sorted(KEYS)
     listener("PUNSUBSCRIBE")
@@ -319,7 +320,7 @@ def test_monitor_shows_each_command_once_as_its_client_has_sent_it(cluster):
     assert monitor("MONITOR") == "OK"
     lines = [
         f"GET {A}",
-        f"MSET {A} 1 {B} 2",
+        f"DEL {A} {B}",
         "SCAN 0",
         "KEYS *",
         "PING",

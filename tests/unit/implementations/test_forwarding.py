@@ -34,7 +34,7 @@ def in_python(monkeypatch):
 @pytest.mark.parametrize("database", [0, 1])
 @pytest.mark.parametrize("opening", ["HELLO 2", "HELLO 3", "AUTH ann any"])
 def test_they_do_once_the_links_are_open_and_again_after_other_commands(in_python, database, opening):
-    cluster = PlainCluster(replicas=0)
+    cluster = PlainCluster(replicas=0, cluster_plain_split_transactions=True)
     cluster.ask(cluster.entry, "ACL", "SETUSER", "ann", "on", "nopass", "~?", "~{t}*", "+@all", "-@dangerous")
     client = cluster.plain(database)
     client.pipeline(opening, *USUAL.split(";") * 20)  # this also widens its window
