@@ -58,7 +58,8 @@ BY_FILE = ("--dist", "loadfile", "--no-loadscope-reorder", "--max-worker-restart
 It would also retry a test that has ended its worker."""
 NODES_AND_TOOL = ("tests/cli", "tests/processes")
 LOCAL_SERVERS = "tests/cli/local"
-CLIENTS = (LOCAL_SERVERS, "tests/clients", "tests/embedded", "tests/observing", "tests/torture")
+ALL_RELEASES = "tests/processes/cluster/test_all_releases.py"
+CLIENTS = (LOCAL_SERVERS, ALL_RELEASES, "tests/clients", "tests/embedded", "tests/observing", "tests/torture")
 """All these mostly wait for real nodes. The others compute in the gaps."""
 WAITING_WORKERS = min((os.cpu_count() or 1) + 1, 5)
 """Nodes and their clients use CPU time for as long as they run. So tests that delay each other cost more."""
@@ -175,10 +176,11 @@ def remaining_stages(pytest: Sequence[str]) -> Stages:
     """
     rest = (*pytest, *BY_FILE, "--durations=10", "-m", selection.REST)
     in_other_stages = [f"--ignore={path}" for path in (ARCHITECTURE, SCENARIOS, *NODES_AND_TOOL, *CLIENTS)]
+    in_clients = [f"--ignore={path}" for path in (LOCAL_SERVERS, ALL_RELEASES)]
     first_new = first_new_seed(ROOT)
     stages = {
         "architecture": Stage((*pytest, *BY_FILE, "--durations=10", "-n", "2", ARCHITECTURE)),
-        "processes": Stage((*rest, "-n", str(WAITING_WORKERS), *NODES_AND_TOOL, f"--ignore={LOCAL_SERVERS}")),
+        "processes": Stage((*rest, "-n", str(WAITING_WORKERS), *NODES_AND_TOOL, *in_clients)),
         "clients": Stage((*rest, "-n", str(WAITING_WORKERS), *CLIENTS)),
         "slow": Stage((*rest, "-n", "2", *in_other_stages), lane=Lane.BACKGROUND),
         "scenarios": Stage((*rest, "-n", "2", SCENARIOS, f"--ignore={LAYOUTS}"), HUGE_PAGES, Lane.BACKGROUND),

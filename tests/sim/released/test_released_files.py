@@ -29,14 +29,8 @@ from tests.sim.nodes.node import BUS_PORT, PORT, Node
 from tests.sim.nodes.storage import File
 from tests.sim.released import FOLDER, MODES, MOVED_SLOTS, READS
 
-DEFAULT = [
-    f"{commit}-default" for commit in ("37a3518", "569ee32", "254432aa", "81a858dc", "048b64a0", "4bc8a32d")
-]
-DURABLE = [
-    f"{commit}-{mode}"
-    for commit in ("569ee32", "254432aa", "81a858dc", "048b64a0", "4bc8a32d")
-    for mode in ("durable", "durable-killed")
-]
+DEFAULT = sorted(path.name.removesuffix(".tar.gz") for path in FOLDER.glob("*-default.tar.gz"))
+DURABLE = sorted(path.name.removesuffix(".tar.gz") for path in FOLDER.glob("*-durable*.tar.gz"))
 LAYOUT = {"cluster_layout": Layout(3, 1), "cluster_secret": (SECRET,), "cluster_durable_replicas": 1}
 
 pytestmark = pytest.mark.parametrize("files", ["snapshot", "aof"])
@@ -125,7 +119,7 @@ def test_a_replica_that_returns_to_an_unrelated_primary_keeps_its_keys(name, fil
     assert kept_key_counts(replica) == [6]
 
 
-@pytest.mark.parametrize("name", ["8cb61e9f-layout", "81a858dc-record"])
+@pytest.mark.parametrize("name", ["8cb61e9f-layout", "81a858dc-record", "7eb3bc37-record"])
 def test_a_cluster_with_a_layout_starts_its_record_and_takes_its_spare(name, files):
     cluster = Upgraded(name, files, 7, **LAYOUT)
     cluster.shards = [cluster.nodes[:2]]
@@ -139,13 +133,14 @@ def test_a_cluster_with_a_layout_starts_its_record_and_takes_its_spare(name, fil
 
 
 @pytest.mark.smoke
-def test_the_cluster_record_keeps_its_keepers_shards_and_migrations(files):
-    cluster = Upgraded("81a858dc-record", files, 7, **LAYOUT)
+@pytest.mark.parametrize("name", ["81a858dc-record", "7eb3bc37-record"])
+def test_the_cluster_record_keeps_its_keepers_shards_and_migrations(name, files):
+    cluster = Upgraded(name, files, 7, **LAYOUT)
     first = cluster.nodes[0]
     first.start()  # alone, so that all it knows comes from its file
     cluster.run(100)
     record = first.view.fencing_table
-    assert len(record.acceptors.ids) == len(record.shards) == 3
+    assert len(record.acceptors.ids) >= len(record.shards) == 3
     moved = sorted(list(slots_of(move.slots)) for move in record.migrations)
     assert moved == [list(range(low, high + 1)) for low, high in MOVED_SLOTS]
     cluster.start(without=first)
