@@ -125,7 +125,7 @@ class PeerLinks:
 
         A trial logs in as a replica would, to find out whether the peer would let this node replicate.
         """
-        login = LinkLogin(self._context, peer, credentials, as_replica=is_trial, has_invited=is_trial)
+        login = LinkLogin(self._context, peer, credentials, as_replica=is_trial)
         link = PeerLink(self._context, next(self._ids), peer, login)
         self.by_id[link.id] = link
         self._context.effects.append(OpenPeerLink(link.id, *client_address_of(peer, self._context.config)))

@@ -137,7 +137,7 @@ class PsyncServer:
         if cluster is None or not cluster.view.refuses_psync:
             return
         if replica.node_id:
-            require_member(self._context, replica.session, replica.node_id, "NOMASTERLINK")
+            require_member(self._context, replica.session, "NOMASTERLINK")
         for node in cluster.view.others():
             if node.id == replica.node_id or (not replica.node_id and _has_address_of(replica, node)):
                 self._positions.compare_with(node.id, replica.ancestry, replid, offset)
@@ -152,7 +152,7 @@ class PsyncServer:
         cluster = self._context.cluster
         expected = replica.expected_primary
         if replica.node_id or replica.term is not None:  # any other replica is outside the cluster
-            require_member(self._context, replica.session, replica.node_id, "NOMASTERLINK")
+            require_member(self._context, replica.session, "NOMASTERLINK")
         if replica.timeline.stamp and self._stamps.must_yield_to(replica.timeline):
             # The cluster then makes this primary stand aside, so that the replica can take over.
             self.tell_cluster(ReplicaAhead(replica.node_id, replica.timeline.stamp))

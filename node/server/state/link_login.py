@@ -1,8 +1,8 @@
 """How this node logs in at the client port of another one.
 
 Every such link begins with `LinkLogin.proof`, and then its `commands`: those of replication, migration,
-forwarding, queries and shared state. Redis, Valkey and earlier releases must understand the commands.
-The proof shows that both ends know `cluster-secret` (`link_proof.py`, also for `peer` and `has_invited`).
+forwarding, queries and shared state. Redis and Valkey must understand the commands.
+The proof shows that both ends know `cluster-secret` (`link_proof.py`, also for `peer`).
 """
 
 from __future__ import annotations
@@ -41,10 +41,9 @@ class LinkLogin:
         credentials: tuple[bytes, ...] = (),
         *,
         as_replica: bool = False,
-        has_invited: bool = False,
     ) -> None:
         config = context.config
-        self.proof = LinkProof(context, peer, has_invited=has_invited)
+        self.proof = LinkProof(context, peer)
         if not credentials and (config.masterauth or not as_replica):
             credentials = own_credentials(config)
         self.commands: tuple[tuple[bytes, ...], ...] = ((b"AUTH", *credentials),) if credentials else ()

@@ -8,9 +8,6 @@ The rule: a link starts with the handshake of `link_secret.py`. Nothing else is 
     LINK-PROOF TAG <the dialler's>    ->  +<the listener's>
 
 The *dialler* is the node that connects. A *tag* is a signature with the secret, over both nonces.
-
-Shoal before 0.4 proves the secret only on the bus. So a link needs no proof while the bus has a link to the
-same node, and shows it to be that old. This knowledge is never saved, so no copy has it.
 """
 
 from __future__ import annotations
@@ -33,7 +30,7 @@ TAG = b"TAG"
 MAX_REPLY_BYTES = 4096
 
 DIFFERENT = "the two nodes do not have the same cluster-secret"
-UNPROVED = "the peer proves no cluster-secret, and the bus shows no member of an earlier release there"
+UNPROVED = "the peer proves no cluster-secret"
 _REFUSAL = f"ERR {DIFFERENT}"
 
 
@@ -75,14 +72,11 @@ def is_expelled(context: ServerContext, node_id: str, secret: str | None) -> boo
 class LinkProof:
     """Holds back a link's output, and takes all its input, while `is_pending`.
 
-    `peer` is None for a server outside the cluster, which proves nothing. `has_invited` means that it is not
-    in our view, but has just sent an invitation on the bus.
+    `peer` is None for a server outside the cluster, which proves nothing.
     """
 
-    def __init__(self, context: ServerContext, peer: Node | None, *, has_invited: bool = False) -> None:
+    def __init__(self, context: ServerContext, peer: Node | None) -> None:
         self._context = context
-        self._peer = peer
-        self._has_invited = has_invited
         self._address = _address_of(peer)
         self.secret = None if peer is None else _first_secret(context)
         self.is_pending = bool(self.secret)
@@ -108,7 +102,7 @@ class LinkProof:
         """Take the listener's reply to a step of the handshake, and return what to write next.
 
         Its nonce is answered with our tag. Its tag, if valid, releases the held output. An error sets
-        `failure`, unless it comes from a member that is too old to know the command.
+        `failure`.
         """
         if self.failure:
             return b""
@@ -118,7 +112,7 @@ class LinkProof:
         reply = self._input.rstrip()
         self._input = b""
         if reply.startswith(b"-") and KnownError.UNKNOWN_COMMAND.matches(reply):
-            return self._succeed() if self._is_earlier_member() else self._fail(UNPROVED)
+            return self._fail(UNPROVED)
         if reply.startswith(b"-"):
             error = "".join(filter(str.isprintable, reply[1:200].decode("utf-8", "replace")))
             return self._fail(DIFFERENT if error == _REFUSAL else error)
@@ -130,13 +124,6 @@ class LinkProof:
         assert self.secret
         self._signer = _signer(self.secret, self._nonce + value, is_dialler=True)
         return encode_command((COMMAND, TAG, self._signer.proof.hex().encode()))
-
-    def _is_earlier_member(self) -> bool:
-        """Whether the bus shows the peer to be a member of a release that cannot prove the secret here."""
-        peer = self._peer
-        assert peer is not None
-        is_there = peer.connected and _address_of(peer) == self._address
-        return self._has_invited or (peer.lacks_link_proof and is_there)
 
     def _succeed(self) -> bytes:
         """End the proof, and return the output that was held back during it."""
@@ -182,24 +169,16 @@ def answer_tag(context: ServerContext, session: Session, tag: bytes) -> bytes:
     raise _refuse(context, session, DIFFERENT, _REFUSAL)
 
 
-def require_member(
-    context: ServerContext, session: Session, sender: str = "", code: str = "TRYAGAIN"
-) -> None:
-    """Raise CommandError unless the client is a member. `sender` is its id, if the request has one.
+def require_member(context: ServerContext, session: Session, code: str = "TRYAGAIN") -> None:
+    """Raise CommandError unless the client has proved the secret, or this node has none.
 
-    The error makes a member of an earlier release try again, because its bus link may only be late.
+    The error makes the sender try again, because it may be about to get the secret.
     """
     if session.member_secret is not None or context.cluster is None:
         return
-    view = context.cluster.view
-    secret = _first_secret(context)
-    # Without a proof, it passes only if we have no secret, or the bus shows a member too old to prove it.
-    if secret and not any(
-        node.lacks_link_proof and sender in ("", node.id) and view.has_live_link(node)
-        for node in view.others()
-    ):
+    if context.config.cluster_secret:
         raise _refuse(context, session, UNPROVED, f"{code} This link has not proved the cluster-secret")
-    session.member_secret = secret
+    session.member_secret = ""
 
 
 def _refuse(context: ServerContext, session: Session, reason: str, error: str) -> CommandError:

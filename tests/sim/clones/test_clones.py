@@ -1,4 +1,4 @@
-"""Each kind of link between a cluster and its clone, and between members of different releases."""
+"""Each kind of link between a cluster and its clone."""
 
 from __future__ import annotations
 
@@ -7,8 +7,7 @@ import pytest
 from shoal.cluster.slots import key_slot
 from shoal.node.server.config.config import Renaming
 from shoal.node.server.state import link_proof
-from tests.sim.clones.clone import OTHER_SECRET, WatchedClone, copy_of
-from tests.sim.nodes.cluster import Cluster
+from tests.sim.clones.clone import OTHER_SECRET, copy_of
 from tests.sim.nodes.links import opening
 from tests.sim.nodes.node import Node
 from tests.sim.plain.plain_cluster import KEYS, B, C, PlainCluster
@@ -17,11 +16,11 @@ from tests.sim.single_shard.lost_nodes import LosingShard
 
 SECRET, NEXT = "the-secret-of-production", "the-next-secret-of-production"
 QUERY = ("TS.QUERYINDEX", "kind=any")
-KINDS = ("another secret", "no secret", "earlier release")
+KINDS = ("another secret", "no secret", "secret on the bus only")
 
 
-def make_earlier(node: Node, secret: str) -> None:
-    """From its next start, it is like Shoal 0.3: only its bus has the secret."""
+def protect_only_the_bus(node: Node, secret: str) -> None:
+    """From its next start, it has the secret on its bus, but cannot prove it on a client port."""
 
     def protect_bus(node: Node) -> None:
         node.process.runtime.bus.secrets = lambda: (secret,)
@@ -30,15 +29,6 @@ def make_earlier(node: Node, secret: str) -> None:
 
     node._directives |= {"cluster_secret": (), "renamed_commands": [Renaming("LINK-PROOF", "", "")]}
     node.on_start = protect_bus
-
-
-def roll_back(cluster: Cluster, *nodes: Node) -> None:
-    for node in nodes:
-        node.kill()
-        make_earlier(node, SECRET)
-        node.start()
-        cluster.run(2500)
-        cluster.run_until(cluster.is_settled, "it is back")
 
 
 class Production(PlainCluster):
@@ -50,8 +40,8 @@ class Production(PlainCluster):
     def clone(self, node: Node, kind: str = KINDS[0], host: str = "") -> Node:
         secrets = () if kind == "no secret" else (OTHER_SECRET,)
         clone = copy_of(self, node, host or node.host.replace("10.0", "10.9"), cluster_secret=secrets)
-        if kind == "earlier release":
-            make_earlier(clone, OTHER_SECRET)
+        if kind == "secret on the bus only":
+            protect_only_the_bus(clone, OTHER_SECRET)
         clone.start()
         self.run(100)
         return clone
@@ -128,17 +118,7 @@ def test_a_clone_at_the_address_of_its_original_is_asked_nothing(kind):
         assert len(cluster.lines(f"{node} No link to {clone.host}")) == 1
 
 
-def test_a_clone_that_tries_out_the_upgrade_leaves_an_earlier_release_alone():
-    cluster = Production()
-    replica = cluster.shards[0][1]
-    roll_back(cluster, *(node for node in cluster.nodes if node is not replica))
-    clone = WatchedClone(cluster, replica, "10.9.0.0")
-    cluster.run(2000)
-    clone.remove()
-    assert cluster.counts["refused links from a clone"]
-
-
-def test_only_an_earlier_member_that_is_on_the_bus_needs_no_proof():
+def test_every_internal_command_needs_the_proof_also_in_the_name_of_a_member_on_the_bus():
     def refusals(sender: Node) -> list[bool]:
         job = (sender.id, "NAME", "0" * 40, "SLOTSRANGE", 16000, 16000)
         requests = [
@@ -154,27 +134,18 @@ def test_only_an_earlier_member_that_is_on_the_bus_needs_no_proof():
         return ["not proved" in str(cluster.ask_all(node, each)) for each in requests]
 
     cluster = Production(0)
-    node, earlier, other = cluster.nodes
-    assert all(refusals(earlier))
-    roll_back(cluster, earlier)
-    assert not any(refusals(earlier))
-    assert all(refusals(other)[2:])  # the first two name no sender
-    earlier.kill()
-    cluster.run(50)
-    assert all(refusals(earlier))
+    node, member, _ = cluster.nodes
+    assert all(refusals(member))
+    member.kill()
+    protect_only_the_bus(member, SECRET)
+    member.start()
+    cluster.run(2500)
+    assert node.view.has_live_link(node.view.nodes[member.id])
+    assert all(refusals(member))
 
 
-def test_all_links_work_between_releases():
-    cluster = Production(cluster_durable_replicas=1)
-    roll_back(cluster, cluster.shards[0][0], cluster.shards[1][1])
-    cluster.use_all_links("mixed")
-
-
-@pytest.mark.parametrize("is_earlier", [False, True])
-def test_a_newcomer_logs_in_at_a_primary_that_it_does_not_know(is_earlier):
+def test_a_newcomer_logs_in_at_a_primary_that_it_does_not_know():
     shard = LosingShard(cluster_secret=(SECRET,), appendonly=True)
-    if is_earlier:
-        roll_back(shard, *shard.nodes)
     new = shard.wipe(next(node for node in shard.nodes if node.view.myself.is_replica))
     shard.run_until(lambda: new.view.myself.is_replica and shard.is_settled(), "it has the data")
     assert new.server.config.cluster_secret

@@ -185,7 +185,7 @@ def _follow(session: ServerSession, kind: bytes, args: tuple[bytes, ...]) -> Rep
 def _parse_from_member(session: ServerSession, args: tuple[bytes, ...]) -> _Request:
     """Parse a request. Raises CommandError unless its connection counts as that of a cluster member."""
     request = _parse(args)
-    require_member(session.server.context, session, request.sender)
+    require_member(session.server.context, session)
     return request
 
 

@@ -40,7 +40,7 @@ def shared_sync(
     session: ServerSession, sender: bytes, receiver: bytes, digest: bytes, *entries: bytes
 ) -> Reply:
     """SHARED-SYNC: exchange the records of shared users, functions and directives with another member."""
-    require_member(session.server.context, session, sender.decode("latin-1"))
+    require_member(session.server.context, session)
     if (shared := session.shared_state) is None:
         raise CommandError(IS_OFF)
     if session.server.cluster is None:
