@@ -199,9 +199,6 @@ class Call:
         """
         return self.replays_own_data if self.keyspace.is_replaying else self.db.has_own_data
 
-    def check_replicas_keep_own_data(self) -> None:
-        """Raise CommandError if a replica is too old to keep own data. Call it before creating any."""
-
     def propagate_data(self, *args: bytes) -> None:
         """`propagate` a change to module data, with the prefix OWN-DATA if that is the database's own."""
         self.propagate(*((OWN_DATA, *args) if self.has_own_data else args))

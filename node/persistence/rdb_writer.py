@@ -243,10 +243,10 @@ def lowest_version(keyspace: Keyspace, *, for_valkey: bool = False) -> int:
 
 def needs_redis_8_8(keyspace: Keyspace) -> bool:
     """Whether any value can be stored only in the format of Redis 8.8."""
-    return has_newer_types(keyspace) or any(map(has_newer_streams, keyspace.databases))
+    return _has_newer_types(keyspace) or any(map(has_newer_streams, keyspace.databases))
 
 
-def has_newer_types(keyspace: Keyspace) -> bool:
+def _has_newer_types(keyspace: Keyspace) -> bool:
     """Whether any value has a type that came with Redis 8.8."""
     # A `NewerKeys` index lists the keys of one such type, so no scan is needed.
     indexes = (index for database in keyspace.databases for index in database.indexes.by_factory.values())

@@ -20,14 +20,10 @@ from shoal.support.error_texts import KnownError
 from shoal.support.lazy_dataclasses import dataclass
 
 MAX_LINE_BYTES = 64 * 1024
-READS_PADDED = b"padded"
-"""The capability of reading both forms of listpacks, which differ between Redis 8.2 and 8.8."""
-READS_REDIS_8 = b"rdb12"
-"""A capability: the replica announces a Valkey version, but also reads Redis 8's RDB format."""
-READS_REDIS_8_8 = b"rdb14"
-"""The same for the values that came with Redis 8.8, such as arrays."""
 READS_FORK = b"fork-offset"
-"""A capability: if +CONTINUE has a new ID, the last offset of the former one may follow it."""
+"""The capability that marks a Shoal. A new ID in +CONTINUE may be followed by the old one's last offset."""
+READS_FORMATS = (b"capa", b"rdb12", b"capa", b"padded", b"capa", b"rdb14")
+"""A primary of 0.7 needs these to send the formats of Redis 8 and 8.8, and either form of listpacks."""
 EXPECTS_PRIMARY = b"primary-id="
 """The prefix of a capability that names the cluster node which the replica means to follow."""
 EXPECTS_SHARD = b"shard-id="
@@ -37,7 +33,7 @@ HAS_DATABASES = b"databases="
 HAS_WHOLE_DATABASES = b"whole-databases"
 """The capability of a replica with `cluster-whole-databases yes`: a database above 0 is on one shard."""
 READS_OWN_DATA = b"own-data"
-"""The capability of a cluster node that keeps the search indexes of whole databases."""
+"""A primary of 0.7 syncs the search indexes of whole databases only to a replica that announces this."""
 HAS_ANCESTRY = b"ancestry="
 """Precedes the replica's ancestry, which a primary that has restarted empty compares with its files."""
 HAS_FALLBACK = b"fallback="
@@ -253,10 +249,7 @@ def _handshake_commands(introduction: Introduction) -> list[tuple[bytes, ...]]:
     commands.append((b"REPLCONF", b"listening-port", b"%d" % introduction.listening_port))
     if introduction.announced_ip:
         commands.append((b"REPLCONF", b"ip-address", introduction.announced_ip.encode()))
-    commands.append(
-        (b"REPLCONF", b"capa", b"eof", b"capa", b"psync2", b"capa", READS_REDIS_8, b"capa", READS_PADDED)
-    )
-    commands[-1] += (b"capa", READS_REDIS_8_8, b"capa", READS_FORK)
+    commands.append((b"REPLCONF", b"capa", b"eof", b"capa", b"psync2", *READS_FORMATS, b"capa", READS_FORK))
     if introduction.version:
         commands.append((b"REPLCONF", b"version", introduction.version.encode()))
     if introduction.primary_id:

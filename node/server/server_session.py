@@ -164,14 +164,6 @@ class ServerSession(Session):
         slot = self.db.home_slot
         return None if slot is None or (self.server.gates.has_databases and not self.client.is_link) else slot
 
-    def check_replicas_keep_own_data(self) -> None:
-        """Raise CommandError if a replica is too old to keep search indexes in this database."""
-        for replica in () if self.is_replay else self.server.propagation.stream.attached:
-            if replica.loses_own_data:
-                raise CommandError(
-                    f"ERR Search in database {self.db.index} needs Shoal 0.4 on the replica {replica.name}"
-                )
-
     def may_cross_slots(self, command: str) -> bool:
         """Whether `command` may use keys of several slots. A single shard allows it, and counts the call.
 

@@ -17,10 +17,6 @@ from shoal.node.replication.psync_client import (
     HAS_WHOLE_DATABASES,
     PROMISED_TERM,
     READS_FORK,
-    READS_OWN_DATA,
-    READS_PADDED,
-    READS_REDIS_8,
-    READS_REDIS_8_8,
     TRIES_LOGIN,
 )
 from shoal.node.replication.timeline import STAMP, parse_timeline
@@ -309,12 +305,8 @@ def _set_replica_option(replica: Replica, name: bytes, value: bytes, option: byt
     elif name == b"capa":
         replica.knows_end_mark |= value.lower() == b"eof"
         replica.knows_second_id |= value.lower() == b"psync2"
-        replica.reads_redis_8 |= value.lower() == READS_REDIS_8
-        replica.reads_redis_8_8 |= value.lower() == READS_REDIS_8_8
-        replica.reads_fork |= value.lower() == READS_FORK
-        replica.reads_both_listpacks |= value.lower() == READS_PADDED
+        replica.is_shoal |= value.lower() == READS_FORK
         replica.has_whole_databases |= value.lower() == HAS_WHOLE_DATABASES
-        replica.reads_own_data |= value.lower() == READS_OWN_DATA
         if value.startswith(EXPECTS_PRIMARY):
             replica.expected_primary = _node_id(value.removeprefix(EXPECTS_PRIMARY))
         elif value.startswith(EXPECTS_SHARD):

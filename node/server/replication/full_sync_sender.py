@@ -84,8 +84,8 @@ class FullSyncSender:
     def _can_read_file(self, replica: Replica) -> bool:
         """Whether the replica can read our RDB file. Redis and Valkey differ only if hash fields expire."""
         keyspace = self._context.keyspace
-        # A replica with `reads_redis_8` is a Shoal, which reads both forms.
-        is_compatible = replica.reads_redis_8 or self._needs_valkey_form(replica) == keyspace.saves_for_valkey
+        # A Shoal reads both forms.
+        is_compatible = replica.is_shoal or self._needs_valkey_form(replica) == keyspace.saves_for_valkey
         return is_compatible or not has_expiring_fields(keyspace)
 
     def _needs_valkey_form(self, replica: Replica) -> bool:
@@ -101,12 +101,11 @@ class FullSyncSender:
         """Whether the replica needs the older, padded form of the listpacks in streams.
 
         Redis announces no version, so it gets the form of this node's own files, as backup tools do. So does
-        a Shoal that reads both, which lets it share a snapshot. An older Shoal reads only unpadded ones.
+        a Shoal, which reads both, and can thus share a snapshot.
         """
-        is_redis = not (replica.valkey_version or replica.reads_redis_8)
-        if is_redis or replica.reads_both_listpacks or replica.wants_snapshot_only:
+        if replica.is_shoal or not replica.valkey_version or replica.wants_snapshot_only:
             return self._context.keyspace.pads_listpacks
-        return not replica.reads_redis_8 and not replica.needs_valkey_form
+        return not replica.needs_valkey_form
 
     def tick(self, steady_ms: int) -> None:
         """Limit the copies, start the snapshots that are due, and send keep-alives to waiting replicas.

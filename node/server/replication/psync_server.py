@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 from shoal.cluster.effects import Level
 from shoal.cluster.events import ReplicaAhead, SyncRefused
 from shoal.cluster.state.markers import Term
-from shoal.node.persistence.rdb_writer import has_expiring_fields, has_newer_types, needs_redis_8_8
+from shoal.node.persistence.rdb_writer import has_expiring_fields, needs_redis_8_8
 from shoal.node.replication.psync_client import FROM_FALLBACK
 from shoal.node.replication.stream import (
     PING,
@@ -99,7 +99,7 @@ class PsyncServer:
         if history.continues(replid, offset):
             reply = b"+CONTINUE %b" % history.replid.encode() if replica.knows_second_id else b"+CONTINUE"
             # A Shoal also gets the last offset of the former ID, to know which writes belong to which ID.
-            if replica.reads_fork and replica.knows_second_id and replid != history.replid:
+            if replica.is_shoal and replid != history.replid:
                 reply += b" %d" % (history.second_offset - 1)
             if fallback is not None:
                 reply += b" " + FROM_FALLBACK
@@ -120,7 +120,7 @@ class PsyncServer:
         """
         history = self._stream.history
         fallback = replica.fallback
-        if fallback is None or not (replica.reads_fork and replica.knows_second_id):
+        if fallback is None or not replica.is_shoal:
             return None
         return fallback if fallback[0] == history.second_replid and history.continues(*fallback) else None
 
@@ -172,8 +172,6 @@ class PsyncServer:
             raise CommandError(f"NOMASTERLINK Can't SYNC: the replica needs cluster-databases {databases}")
         if self._would_mix_databases(replica):
             raise CommandError("NOMASTERLINK Can't SYNC: the replica needs cluster-whole-databases yes")
-        if replica.loses_own_data and self._context.keyspace.databases_with_definitions():
-            raise CommandError("NOMASTERLINK Can't SYNC: search in a whole database needs Shoal 0.4")
         if self._context.gates.is_primary_link_down:
             raise CommandError("NOMASTERLINK Can't SYNC while not connected with my master")
         if not replica.wants_everything and not replica.knows_end_mark:
@@ -221,10 +219,8 @@ class PsyncServer:
         if not replica.wants_data:
             return
         keyspace = self._context.keyspace
-        # An earlier Shoal reads newer streams without their messages, as it follows their commands.
-        is_too_new = has_newer_types if replica.reads_redis_8 else needs_redis_8_8
         # Redis announces no version. One that is too old refuses the snapshot by its header.
-        if replica.valkey_version and not replica.reads_redis_8_8 and is_too_new(keyspace):
+        if replica.valkey_version and not replica.is_shoal and needs_redis_8_8(keyspace):
             reason = "there are values of Redis 8.8 here, such as arrays, which the replica cannot read"
         elif not replica.reads_expiring_fields and has_expiring_fields(keyspace):
             version = ".".join(map(str, replica.valkey_version))
@@ -253,7 +249,7 @@ class PsyncServer:
         replica.session.is_replica_link = True
         replica.last_seen_ms = keyspace.steady_ms
         # Redis and Valkey encode expiring hash fields differently, so RESTORE of those is sent as commands.
-        if not replica.reads_redis_8:
+        if not replica.is_shoal:
             keyspace.restores_as_commands = True
         self._disconnect_earlier_links(replica)
         self._stream.attached.append(replica)

@@ -15,7 +15,7 @@ MAX_UNSENT_SNAPSHOT_BYTES = 256 * 1024
 ACK_PERIOD_MS = 1000
 KEEP_ALIVE_MS = 1000
 
-_VALKEY_8 = (8, 0, 1)
+_VALKEY_8 = (8, 0, 0)
 """Excludes 8.0.0: early Shoal versions announce it, and they read all formats."""
 _FIELDS_EXPIRE_SINCE = (9, 0)
 
@@ -50,11 +50,11 @@ class Replica:
         """The replication histories that its data stems from, encoded as it sent them."""
         self.fallback: tuple[str, int] | None = None
         """An earlier replication ID and offset from which it could continue too, if it sent them."""
-        self.reads_fork = False
-        """Whether +CONTINUE with a new replication ID may name the last offset of the former one."""
+        self.is_shoal = False
+        """Whether it reads all that this node writes, although it announces a version of Valkey."""
         self.cluster_databases = 1
-        self.has_whole_databases = self.reads_own_data = False
-        """Whether it supports databases that live on one shard each, and keeps their search indexes."""
+        self.has_whole_databases = False
+        """Whether it supports databases that live on one shard each."""
         self.term: Term | None = None
         """The term that it has promised, if it is in durable mode."""
         self.knows_end_mark = False
@@ -65,11 +65,6 @@ class Replica:
         """Whether it accepts a propagated SETSLOT, as Shoal and Valkey 8 do."""
         self.valkey_version: tuple[int, ...] = ()
         """The version that it announced, as Shoal and Valkey 8.0 and later do."""
-        self.reads_redis_8 = False
-        """Whether it reads Redis 8's RDB format despite announcing a Valkey version."""
-        self.reads_redis_8_8 = False
-        self.reads_both_listpacks = False
-        """Whether it reads the listpacks of streams both with and without padding."""
         self.speaks_psync = True
         """False if it has sent the old SYNC."""
         self.wants_snapshot_only = False
@@ -125,18 +120,13 @@ class Replica:
     @property
     def needs_valkey_form(self) -> bool:
         """Whether it needs Valkey 9's encoding of expiring hash fields instead of Redis 8's."""
-        return self.valkey_version >= _FIELDS_EXPIRE_SINCE and not self.reads_redis_8
-
-    @property
-    def loses_own_data(self) -> bool:
-        """Whether it is an older cluster node, which would drop the search indexes of databases above 0."""
-        return bool(self.expected_primary) and not self.reads_own_data
+        return self.valkey_version >= _FIELDS_EXPIRE_SINCE and not self.is_shoal
 
     @property
     def reads_expiring_fields(self) -> bool:
         """False for Valkey 8, which supports neither encoding."""
         is_valkey_8 = _VALKEY_8 <= self.valkey_version < _FIELDS_EXPIRE_SINCE
-        return not is_valkey_8 or self.reads_redis_8
+        return not is_valkey_8 or self.is_shoal
 
     def lag_seconds(self, steady_ms: int) -> int:
         return max(0, steady_ms - self.last_seen_ms) // 1000

@@ -6,7 +6,6 @@ import pytest
 from hiredis import ReplyError
 
 from shoal.node.modules.search.schema import dropping
-from shoal.node.replication import psync_client
 from shoal.node.server.jobs import index_filling, stepping
 from tests.sim.migration.database_move import HOME, MOVING, DatabaseMove
 from tests.sim.migration.move import TAG, Move
@@ -151,11 +150,3 @@ def test_a_long_query_is_handed_back_when_its_database_has_left(monkeypatch):
     monkeypatch.undo()
     move.run(300)
     assert list(map(type, move.moving.replies)) == [HandedBack]
-
-
-def test_no_index_moves_to_a_shard_with_a_replica_of_an_earlier_release(monkeypatch):
-    monkeypatch.setattr(psync_client, "READS_OWN_DATA", b"unknown")
-    move = SearchMove((0, 1, 0))
-    move.moving.ask_each(CREATE)
-    move.start()
-    move.assert_stayed("needs Shoal 0.4 on the replica")

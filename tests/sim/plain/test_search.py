@@ -5,7 +5,6 @@ from __future__ import annotations
 import pytest
 
 from shoal.cluster.slots import home_slot
-from shoal.node.replication import psync_client
 from shoal.node.resp.replies import NO_REPLY, CommandError
 from tests.sim.plain.plain_cluster import PlainCluster, PlainConnection
 
@@ -178,20 +177,6 @@ def test_a_user_without_its_keys_cannot_use_an_index_of_database_0(database):
     )
     assert all(reply.startswith("NOPERM") for reply in client.pipeline(*lines))
     assert client("FT._LIST") == ["i"]
-
-
-def test_no_replica_of_an_earlier_release_can_take_over_without_the_definitions(monkeypatch):
-    monkeypatch.setattr(psync_client, "READS_OWN_DATA", b"unknown")
-    cluster = PlainCluster()
-    client, replica = cluster.plain(1), cluster.shards[1][1]
-    for reply in client.pipeline(DEFINE[0], "FT.DICTADD d w"):
-        assert "needs Shoal 0.4 on the replica" in reply
-    replica.kill()
-    cluster.run(100)
-    assert client(*DEFINE[0].split()) == "OK"
-    replica.start()
-    cluster.run(2000)
-    assert "master_link_status:down" in cluster.ask(replica, "INFO", "replication")
 
 
 def test_a_whole_database_queries_an_index_of_database_0_unless_it_has_its_own():

@@ -21,12 +21,10 @@ NOW_MS = 1_700_000_000_000
 EXPIRY_MS = NOW_MS + 100_000
 REDIS_8, VALKEY_9 = b"REDIS0012", b"VALKEY080"
 
-VALKEY_8 = (b"version", b"8.1.1")
-EARLY_SHOAL = (b"version", b"8.0.0")
-SHOAL = (b"version", b"9.0.0", b"capa", b"rdb12")
+VALKEY_8 = (b"version", b"8.0.0")
+SHOAL = (b"version", b"9.0.0", b"capa", b"fork-offset")
 REPLICAS = {
     "redis": ((), REDIS_8),
-    "our earlier versions": (EARLY_SHOAL, REDIS_8),
     "ours": (SHOAL, REDIS_8),
     "valkey 9.1": ((b"version", b"9.1.2"), VALKEY_9),
     "valkey 10": ((b"version", b"10.0.0"), VALKEY_9),
@@ -94,7 +92,7 @@ def test_without_expiring_fields_every_replica_gets_rdb_10(replconf: tuple[bytes
 
 def test_valkey_8_is_refused_with_the_reason_if_fields_expire() -> None:
     primary = Primary()
-    reason = "fields of hashes expire here, which Valkey 8.1.1 does not know (9.0 does)"
+    reason = "fields of hashes expire here, which Valkey 8.0.0 does not know (9.0 does)"
     replica = primary.attach(*VALKEY_8)
     assert b"".join(replica.out) == f"-NOMASTERLINK Can't SYNC: {reason}\r\n".encode()
     log_lines = [effect.text for effect in primary.server.effects if isinstance(effect, LogLine)]
@@ -153,10 +151,8 @@ def test_a_restored_hash_reaches_every_kind_of_replica(
     assert (b"HPEXPIREAT" in stream) == (replconf != SHOAL)
 
 
-def test_an_earlier_shoal_gets_a_copy_with_a_newer_stream_but_not_with_an_array() -> None:
+def test_values_of_redis_8_8_reach_a_shoal_but_no_valkey() -> None:
     primary = Primary()
     primary.run(*b"XADD s IDMP p m * f v".split())
     assert primary.snapshot(primary.attach(*SHOAL)).startswith(b"REDIS0014")
     assert b"".join(primary.attach(b"version", b"9.1.2").out).startswith(b"-NOMASTERLINK")
-    primary.run(*b"ARSET a 0 x".split())
-    assert b"".join(primary.attach(*SHOAL).out).startswith(b"-NOMASTERLINK")

@@ -165,8 +165,6 @@ def _drop_inherited(call: Call, entry: Entry, options: tuple[bytes, ...]) -> Rep
     if defining.parse_drop_modes(options) == [b"DD"]:
         check_built(call, entry)
         in_steps = dropping.needs_steps(call, entry)
-        if in_steps:  # the list of documents is the database's own data
-            call.check_replicas_keep_own_data()
         _begin_deleting(call, entry)
     records = _tombstones(call, entry.definition.name)
     # `adopt` changes the selected database's catalog, and the index is in that of database 0.

@@ -105,9 +105,6 @@ def _check_may_take(call: Call, name: bytes) -> None:
 
 def _check_room(call: Call) -> None:
     """Raise an error unless the database may have another index."""
-    if call.has_own_data:
-        # This fails if a replica's release is too old to keep a database's own definitions.
-        call.check_replicas_keep_own_data()
     if len(call.module_data(Catalog).entries) >= MAX_INDEXES and not call.is_replaying:
         raise CommandError(f"Maximum number of indexes ({MAX_INDEXES}) reached")
 

@@ -32,8 +32,6 @@ def ft_dictadd(call: Call, name: bytes, *arguments: bytes) -> Reply:
     new = [word for word in words if not dictionaries.has(name, word)]
     if not call.is_replaying:
         _check_room(dictionaries, name, new)
-        if call.has_own_data:
-            call.check_replicas_keep_own_data()
         if is_spread(call):
             return spread(call, name, [ITSELF, *words], deletes=False, reply=len(new))
     _change(

@@ -24,7 +24,6 @@ def own_data(session: ServerSession, *words: bytes) -> Reply:
         session.db.drop_own_data()
         return OK
     entry, argv = session.server.table.find_replayed(list(words))
-    session.check_replicas_keep_own_data()
     session.replays_own_data = True  # the handler then gets this database's data, and not the shared data
     try:
         reply: Reply = entry.handler(session, *argv[entry.skip :])
