@@ -10,7 +10,6 @@ from shoal.cli.diagnosis.reachability import best_replica, forced_repair, has_co
 from shoal.cli.observe.cluster_poll import ClusterPoll, Member
 from shoal.cli.observe.node_report import NodeReport
 from shoal.cli.observe.wording import duration, listing, slot_names
-from shoal.cli.topology import older_servers
 from shoal.cli.topology.conditions import has_structured_conditions, possible_winners
 from shoal.cli.topology.remedies import (
     shell_command,
@@ -23,8 +22,7 @@ _ELECTION_TIMEOUTS = 5
 """Elections repeat after about four node timeouts."""
 _RANK_SECONDS_PER_REPLICA = 2
 """Each attempt also waits a second per rank, and a restarted replica ranks after all that are in sync."""
-_BEHIND_IN_SHOAL_0_6 = "its master has stopped with writes that it lacks"
-_PROOFS_OF_OLD_DATA = (OUTDATED, _BEHIND_IN_SHOAL_0_6, CopyStatus.BEHIND.value)
+_PROOFS_OF_OLD_DATA = (OUTDATED, CopyStatus.BEHIND.value)
 
 
 def lost_majority(poll: ClusterPoll) -> Iterator[Finding]:
@@ -155,7 +153,7 @@ def _why_not_promoted(poll: ClusterPoll, primary: Member, replica: Member, repor
     if "nofailover" in replica.entry.flags:
         cause = "failover-disabled"
         reason = "cluster-replica-no-failover is set, or replica-priority is 0"
-    elif outdated or _is_too_old(report, evidence):
+    elif outdated or _is_too_old(report):
         cause = "replica-too-old"
         is_behind = _is_known_to_be_behind(report, [*outdated, *evidence])
         reason = "its data is too old" if is_behind else "it cannot prove that it has all writes"
@@ -171,12 +169,10 @@ def _why_not_promoted(poll: ClusterPoll, primary: Member, replica: Member, repor
     return Finding(cause, summary, evidence, advice, nodes, can_stop_cluster=True, last_resort=last_resort)
 
 
-def _is_too_old(report: NodeReport, election_events: list[str]) -> bool:
+def _is_too_old(report: NodeReport) -> bool:
     """Whether a replica considers its own data too old for an election."""
     if has_structured_conditions(report.fields):
         return "replica-too-old" in report.conditions
-    if report.events is not None:
-        return "replica-too-old" in map(older_servers.infer_replica_condition, election_events)
     limit = _validity_seconds(report)
     return bool(limit) and not 0 <= report.number("master_link_down_since_seconds") <= limit
 

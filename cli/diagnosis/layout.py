@@ -101,7 +101,7 @@ def unmet_layout(poll: ClusterPoll) -> Iterator[Finding]:
     last_resort = None
     if unsupported := _unsupported_nodes(poll):
         evidence = [f"{member} takes no part in the layout" for member in unsupported] + evidence
-        advice = "Run Shoal 0.3 or later on all nodes. Until then, the others count these as silent."
+        advice = "Run Shoal on all nodes. Until then, the others count these as silent."
     elif state == "paused":
         command = shell_command("call", poll.topology.seed, "CONFIG", "SET", "cluster-layout-paused", "no")
     elif errors := list(filter(KnownError.IMPORT_OUT_OF_MEMORY.matches, (obstacle, *_last_failures(poll)))):
@@ -130,7 +130,7 @@ def unmet_layout(poll: ClusterPoll) -> Iterator[Finding]:
 
 
 def _unsupported_nodes(poll: ClusterPoll) -> list[Member]:
-    """Return the nodes that cannot take part in a layout: Redis, Valkey, and Shoal before 0.3."""
+    """Return the nodes that cannot take part in a layout: those of Redis and Valkey."""
     return [
         member
         for member, report in poll.live.items()

@@ -100,7 +100,7 @@ def condition_finding(poll: ClusterPoll, member: Member, condition: Condition) -
 
 def _advise_on_empty_primary(poll: ClusterPoll, primary: Member, finding: Finding) -> Finding:
     """Name the replica to promote, or the missing ones, which the node's own remedy cannot do."""
-    awaited = finding.nodes[1:]  # Shoal before 0.7 names none
+    awaited = finding.nodes[1:]
     missing = [replica.id for replica in poll.replicas_of(primary) if poll.is_down(replica.id)]
     if missing:
         finding = replace(finding, nodes=[primary.id, *missing])

@@ -9,7 +9,6 @@ from shoal.cli.diagnosis.finding import Finding, LastResort
 from shoal.cli.network.addresses import Address
 from shoal.cli.observe.cluster_poll import ClusterPoll, Member
 from shoal.cli.observe.wording import duration, listing, slot_names
-from shoal.cli.topology import older_servers
 from shoal.cli.topology.conditions import has_structured_conditions
 from shoal.cli.topology.liveness import primary_for_replacement, remedy_for_refusal
 from shoal.cli.topology.remedies import (
@@ -67,10 +66,8 @@ def has_copy(replica: Member) -> bool:
         return True
     if has_structured_conditions(report.fields):
         return "replica-empty" not in report.conditions
-    if report.events is None:  # Redis and Valkey report -1 if the link has never been up
-        return bool(report.node.keys) or report.fields.get("master_link_down_since_seconds") != "-1"
-    events = report.recent_event_texts(Kind.NO_ELECTION, replica.id)
-    return "replica-empty" not in map(older_servers.infer_replica_condition, events)
+    # Redis and Valkey report -1 if the link has never been up.
+    return bool(report.node.keys) or report.fields.get("master_link_down_since_seconds") != "-1"
 
 
 def best_replica(poll: ClusterPoll, primary: Member) -> Member | None:

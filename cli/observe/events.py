@@ -7,7 +7,6 @@ from dataclasses import dataclass
 
 from shoal.cli.network.replies import Reply
 from shoal.cli.observe.fields import as_list, as_map, as_number, as_text
-from shoal.cli.topology import older_servers
 from shoal.cli.topology.views import NodeEntry, parse_slot_ranges
 from shoal.cluster.state import changes
 from shoal.cluster.state.history import CAPACITY, Kind, Note, Tag
@@ -33,7 +32,7 @@ def parse_events(reply: Reply, now: float) -> Iterator[NodeEvent]:
         first, last = (now - as_number(fields.get(name)) / 1000 for name in (b"age-ms", b"idle-ms"))
         event_id, cursor = (int(as_number(fields.get(name))) for name in (b"id", b"cursor"))
         if kind in _KINDS and first > 0:
-            tags = _parse_tags(fields[b"tags"]) if b"tags" in fields else older_servers.infer_tags(text)
+            tags = _parse_tags(fields.get(b"tags"))
             note = Note(_KINDS[kind], node, text, _parse_slots(fields.get(b"slots")), tags)
             first += position * 1e-6  # keeps the node's order within a millisecond
             yield NodeEvent(note, min(first, now), min(last, now), event_id, cursor)

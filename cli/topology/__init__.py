@@ -6,7 +6,7 @@
 - endpoints.py, peers.py, names.py: a node's address for the tool, for other nodes, and as a user gives it.
 - liveness.py: whether a node is down, or has lost its disk.
 - health.py: redis-cli's checks of the slot map, and their output. The rules are in `diagnosis`.
-- conditions.py, older_servers.py, remedies.py: problems that nodes report in INFO, and what helps.
+- conditions.py, remedies.py: problems that nodes report in INFO, and what helps.
 - slot_plans.py, replicas.py: which node should get which slots, and which role.
 - planned.py: the topology after a change.
 - creation.py: joining nodes with CLUSTER MEET.

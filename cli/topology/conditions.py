@@ -9,7 +9,6 @@ from collections.abc import Iterator, Mapping
 from itertools import count
 from typing import NamedTuple
 
-from shoal.cli.topology import older_servers
 from shoal.cli.topology.views import parse_slot_ranges
 
 InfoByNode = Mapping[str, Mapping[str, str]]
@@ -63,14 +62,17 @@ CRASH_LOOP = Condition(
     "Read its log for the cause, such as a full disk, or the kernel's log for a lack of memory.",
 )
 """The condition of a node in `crash_looping`, which only its peers can observe."""
+_CLUSTER_DOWN = Condition(
+    "cluster-down", "keys", "the cluster is down", "Start the missing nodes, or restore the cluster bus."
+)
+"""The only condition that Redis and Valkey show."""
 
 
 def reported_conditions(fields: Mapping[str, str]) -> dict[str, Condition]:
     """Return a node's conditions by code, causes first."""
-    rows = list(_reported_rows(fields))
     if not has_structured_conditions(fields):
-        rows += older_servers.infer_conditions(fields)
-    return {row["name"]: _parse(row) for row in rows}
+        return {_CLUSTER_DOWN.code: _CLUSTER_DOWN} if fields.get("cluster_state") == "fail" else {}
+    return {row["name"]: _parse(row) for row in _reported_rows(fields)}
 
 
 def nodes_named_by(fields: Mapping[str, str], code: str) -> frozenset[str]:
@@ -94,7 +96,7 @@ def _named_by_any(states: InfoByNode, code: str) -> set[str]:
 
 
 def has_structured_conditions(fields: Mapping[str, str]) -> bool:
-    """Whether the node reports conditions with their subjects, as Shoal does since 0.5."""
+    """Whether the node reports its conditions. Redis and Valkey do not."""
     return "reasons_version" in fields
 
 

@@ -72,10 +72,8 @@ def error_tags(error: str) -> tuple[Tag, ...]:
     return tuple(tag for tag, phrases in _ERROR_PHRASES.items() if any(each in error for each in phrases))
 
 
-# The CLI of Shoal 0.4 and earlier knows no tags, and matches on these three texts.
 OUTDATED = "its master went on without it for longer than allowed"
 SERVES_EMPTY = "restarted without data, and has given up waiting for its replicas"
-EVICTS_FOR_SLOTS = "evicts keys to make room for slots"
 
 REPEATING = frozenset({Kind.SLOTS, Kind.NO_ELECTION, Kind.BUS, Kind.REPLICATION, Kind.DISK, Kind.LAYOUT})
 """These can occur many times per second. A repetition updates its entry, so that it displaces no other."""

@@ -66,7 +66,7 @@ def _is_majority_of(view: ClusterView, group: Group, condition: Callable[[Node],
 
 
 def why_no_majority(view: ClusterView) -> str:
-    """Name the unreachable acceptors if the others are no quorum. Released CLIs match on the first words."""
+    """Name the unreachable acceptors if the others are no quorum."""
     if is_majority_where(view, lambda node: node.is_working):
         return ""
     unreachable = view.fencing_table.acceptors.ids - {

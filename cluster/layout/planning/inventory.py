@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Iterable
 from typing import NamedTuple
 
-from shoal.cluster.layout.planning.steps import IS_BUSY, Obstacle
+from shoal.cluster.layout.planning.steps import Obstacle
 from shoal.cluster.settings import Layout
 from shoal.cluster.slot_sets import ALL_SLOTS
 from shoal.cluster.state.layout_status import NodeStatus
@@ -143,7 +143,7 @@ class Inventory(NamedTuple):
             if group.slots and group.primary.status is NO_STATUS:
                 return f"{group.primary.id} does not answer, or its slots keep changing"
             if group.primary.status.is_busy:
-                return f"{group.primary.id} {IS_BUSY}"
+                return f"{group.primary.id} is in a migration or a failover"
         return "" if self.covers_all_slots else NO_OWNER
 
 

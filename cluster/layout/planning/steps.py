@@ -7,8 +7,6 @@ from typing import NamedTuple, TypeAlias
 
 Obstacle: TypeAlias = str
 """Why some work has to wait, as CLUSTER INFO shows it in `cluster_layout_obstacle`."""
-IS_BUSY = "is in a migration or a failover"
-"""The end of an obstacle. Released versions of the CLI match on this text."""
 
 
 class Action(Enum):

@@ -288,9 +288,7 @@ def acl_cat(session: ServerSession, *category: bytes) -> Reply:
         raise CommandError(b"ERR Unknown category '%b'" % category[0][:128])
     listed = session.server.acl.catalog.in_category(name, members[name])
     # Redis's search module declares its commands in upper case, and clients look for them so.
-    # The tool of release 0.6.0 compares users by the names in lower case.
-    is_upper = "search" in members and session.is_application
-    of_search = set(session.server.acl.catalog.in_category("search")) if is_upper else ()
+    of_search = set(session.server.acl.catalog.in_category("search")) if "search" in members else ()
     return [(each.upper() if each in of_search else each).encode() for each in listed]
 
 

@@ -10,7 +10,7 @@ from shoal.node.server.conditions.condition import Condition, ServerParts, rende
 from shoal.node.server.conditions.table import CONDITIONS
 
 INFO_VERSION = 2
-"""Tells tools that they need not infer conditions from other fields, as they must before Shoal 0.5."""
+"""Tells tools that they need not infer conditions from other fields, as they must for Redis."""
 LOG_INTERVAL_MS = 2000
 """How often the log samples the conditions. Most clear sooner, and are not worth a line."""
 

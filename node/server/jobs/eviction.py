@@ -17,7 +17,7 @@ from collections.abc import Iterable
 
 from shoal.cluster.effects import Level
 from shoal.cluster.state.handoff_state import Handoff, Stage
-from shoal.cluster.state.history import EVICTS_FOR_SLOTS, Kind, Tag
+from shoal.cluster.state.history import Kind, Tag
 from shoal.node.dataset.eviction.victims import victims
 from shoal.node.dataset.keyspace_state import NO_LIMIT
 from shoal.node.dataset.structures.lfu import LfuSettings
@@ -149,7 +149,8 @@ class Eviction:
         arriving = {each.name: each.slots for each in handoffs if each.stage is Stage.ARRIVING}
         for name in sorted(arriving.keys() - self._reported_imports):
             self._context.log(Level.WARNING, f"Evicting keys to make room for slot migration {name}.")
-            self._context.record(Kind.MIGRATION, EVICTS_FOR_SLOTS, arriving[name], (Tag.EVICTS,))
+            text = "evicts keys to make room for slots"
+            self._context.record(Kind.MIGRATION, text, arriving[name], (Tag.EVICTS,))
         self._reported_imports = set(arriving)
 
     def _time_limit_ns(self) -> float:

@@ -1,6 +1,6 @@
 """The codes that say why a slot migration has failed, and so what its caller does next.
 
-The first word of an error reply cannot carry them, because programs rely on that of earlier releases. So a
+The first word of an error reply cannot carry them, because programs expect that of Redis and Valkey. So a
 status has its code in a field of its own, and a message to another node ends with it in brackets. Other
 servers treat that as a part of the text. Their own texts get a code in error_texts.py.
 """

@@ -1,8 +1,7 @@
 """The one place that recognizes another server's error by its English text.
 
 Decide by an error code wherever there is one: the first word of a reply, or an `ErrorCode`. A text belongs
-here only if Redis, Valkey or an earlier release of Shoal sends it without a code of its own. The wording
-of older conditions and events is in `cli/topology/older_servers.py`.
+here only if Redis or Valkey sends it without a code of its own, or a node of the previous release does.
 """
 
 from __future__ import annotations
@@ -62,7 +61,7 @@ class KnownError(Enum):
     SLOT_IN_ATOMIC_MIGRATION = r"in an active atomic slot migration|pending trim job for slot"
     """SETSLOT names a slot whose keys an atomic migration is moving or deleting."""
 
-    # Earlier releases of Shoal match these too, so their wording cannot change.
+    # The previous release matches these too, so their wording cannot change at once.
     NOT_ON_PLAIN_PORT = r"is not available on the plain port"
     NO_PLAIN_PART = r"^-ERR unknown command 'PLAIN-PART'"
     REPLICA_LACKS_DIRECTIVE = r"Can't SYNC: the replica needs"

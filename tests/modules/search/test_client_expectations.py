@@ -7,7 +7,6 @@ from random import Random
 
 import pytest
 
-from shoal.support.releases import TOOL_NAME
 from tests.modules.harness import Pair
 from tests.modules.search.comparison import same_values
 from tests.modules.search.support import Searcher, blob
@@ -80,8 +79,6 @@ def test_acl_cat_has_only_the_commands_of_search_in_upper_case():
     node = Searcher()
     assert b"FT.CREATE" in node.run("ACL CAT search")
     assert {b"FT.SEARCH", b"json.get", b"get"} <= set(node.run("ACL CAT read"))
-    node.run(f"CLIENT SETNAME {TOOL_NAME}")  # that of release 0.6.0 would misjudge rules such as -ft.search
-    assert b"ft.search" in node.run("ACL CAT read")
 
 
 def test_synonyms_have_the_order_of_redis():

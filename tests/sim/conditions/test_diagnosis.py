@@ -5,7 +5,6 @@ import pytest
 from shoal.cli.diagnosis import rules
 from shoal.cluster.settings import Layout
 from shoal.cluster.slot_sets import ALL_SLOTS
-from shoal.node.server.conditions import reporting
 from shoal.node.server.jobs.memory_usage import EMPTY_SERVER_BYTES
 from tests.sim.checkers import Violation
 from tests.sim.checkers.diagnosis import check_explained, served_slots
@@ -13,7 +12,6 @@ from tests.sim.conditions.asking import explain, run_remedy, why
 from tests.sim.conditions.clusters import filled, replicas, restart_cut_off, sharing
 from tests.sim.durable.durable_shard import KEY, shut_down
 from tests.sim.failover.unfit_primary import logged, start
-from tests.sim.layout_runs.scenarios import three_shards, without_successor
 from tests.sim.nodes.cluster import tag_of
 from tests.sim.nodes.node import BUS_PORT, PORT
 from tests.sim.nodes.tool import run_tool
@@ -48,14 +46,6 @@ def test_the_checker_notices_a_diagnosis_that_ignores_the_nodes(monkeypatch):
     monkeypatch.setattr(rules, "with_node_conditions", lambda poll, findings: findings)
     with pytest.raises(Violation, match="names no reason"):
         check_explained(cluster.nodes, unserved)
-
-
-def test_the_reasons_of_an_earlier_release_come_from_cluster_info(monkeypatch):
-    monkeypatch.setattr(reporting, "info_lines", lambda parts: "")
-    assert "catching-up" in why(*catching_up())
-    fleet = three_shards()
-    found = why(fleet, without_successor(fleet))
-    assert "FLUSHALL" in found["forgotten"]["advice"] and "open-slot" not in found
 
 
 def test_a_wiped_node_is_not_looked_for_at_the_address_of_the_seed():

@@ -6,7 +6,6 @@ from shoal.cli.diagnosis import service
 from shoal.cli.errors import CliError
 from shoal.cli.observe.cluster_poll import poll_from_view
 from shoal.cluster.settings import Layout
-from shoal.node.server.conditions import reporting
 from tests.sim.conditions.asking import explain, run_remedy, why
 from tests.sim.conditions.clusters import filled
 from tests.sim.durable.durable_shard import KEY
@@ -75,14 +74,6 @@ def test_check_passes_but_warns_once_a_spare_has_replaced_a_replica_whose_disk_h
     assert any("the disk does not respond" in text for text in document["availability"])
     assert any(f"no progress to {replica.host}:" in text for text in document["availability"])
     assert [each["cause"] for each in document["durable"]] == ["durable-no-spare"]
-
-
-def test_the_awaited_member_of_an_earlier_release_comes_from_its_message(monkeypatch):
-    monkeypatch.setattr(reporting, "info_lines", lambda server: "")
-    fleet, primary = blocked_shard()
-    fleet.run(5000)
-    run_remedy(fleet, primary)
-    assert_serves(fleet.settle())
 
 
 def test_allowed_data_loss_waits_until_the_member_is_replaced_and_keeps_the_surviving_copy():
