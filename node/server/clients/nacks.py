@@ -53,7 +53,7 @@ def refuse(context: ServerContext, session: Session, error: CommandError) -> Rep
 def may_hold(context: ServerContext, session: Session, name: str) -> bool:
     """Whether a command that has just been blocked may wait here, instead of getting a NACK.
 
-    It does for a proxy of Shoal 0.3, which sends no id and would give up on `HELD`.
+    It does unless it comes from a proxy, which holds the command itself after `HELD`.
     """
     if not (session.is_link and session.proxy_id) or session.blocked is None:
         return True

@@ -99,9 +99,8 @@ def _killed(replies: list[bytes]) -> bytes:
 
 
 def _pattern_count(replies: list[bytes]) -> bytes:
-    """Merge PUBSUB NUMPAT by counting distinct patterns. A node of Shoal 0.3 sends only its count."""
-    names = {name for reply in replies if reply.startswith(b"*") for name in elements(reply)}
-    return merges.total([b":%d" % len(names), *[reply for reply in replies if reply.startswith(b":")]])
+    """Merge PUBSUB NUMPAT by counting distinct patterns."""
+    return b":%d\r\n" % len({name for reply in replies for name in elements(reply)})
 
 
 def _newest(time_at: int, count: Arguments, replies: list[bytes]) -> bytes:

@@ -28,7 +28,6 @@ from shoal.node.server.plain.forwarding import Forwarding
 from shoal.node.server.plain.operation import Operation
 from shoal.node.server.plain.upstream import Refusal, SessionState, Upstream
 from shoal.node.server.plain.upstream_pool import UpstreamSet
-from shoal.support.error_texts import KnownError
 
 BEST_EFFORT_MS = 1000
 ALL_PERMISSIONS = (DEFAULT, b"~*", b"&*", b"+@all")
@@ -104,21 +103,16 @@ class FanOut:
         is_wanted: Callable[[Node], bool] = lambda node: True,
         *,
         is_best_effort: bool = False,
-        legacy_request: bytes = b"",
     ) -> None:
-        """Prepare to send `data`. A primary that lacks PLAIN-PART gets `legacy_request` instead."""
         self._forwarding = forwarding
         self._upstreams = upstreams
         self._is_wanted = is_wanted
         self._data = data
-        self._legacy_request = legacy_request
         self._is_best_effort = is_best_effort
         self.began_ms = forwarding.context.keyspace.steady_ms
         self.replies: dict[Node, bytes] = {}
         self.missing: list[Node] = []
         """The wanted nodes that may be alive, and have not replied."""
-        self.unsupported: list[Node] = []
-        """The nodes whose version cannot answer."""
         self.is_over = False
         self._asked: set[Node] = set()
         self._awaited: set[Node] = set()
@@ -155,9 +149,8 @@ class FanOut:
             return
         now_ms = self._forwarding.context.keyspace.steady_ms
         nodes = members(self._forwarding)
-        done = {*self.replies, *self.unsupported}
         wanted = [node for node in nodes if may_be_alive(node) and self._is_wanted(node)]
-        self.missing = [node for node in wanted if node not in done]
+        self.missing = [node for node in wanted if node not in self.replies]
         has_client = any(placeholder.client for placeholder, _ in self._waiting)
         if now_ms >= self.began_ms + self._timeout_ms or not has_client:
             self._end()
@@ -166,7 +159,7 @@ class FanOut:
         skipped = self._asked if self._is_best_effort else self._awaited
         for node in self.missing:
             if not node.is_failing and node not in skipped:
-                self._ask(node, self._data)
+                self._ask(node)
         if self._is_best_effort:
             is_complete = self._awaited.isdisjoint(self.missing)
         else:
@@ -183,7 +176,7 @@ class FanOut:
             return BEST_EFFORT_MS
         return 2 * self._forwarding.context.config.cluster_node_timeout + GRACE_MS
 
-    def _ask(self, node: Node, data: bytes) -> None:
+    def _ask(self, node: Node) -> None:
         """Send the request to a node. A best-effort fan-out skips a node with an overdue reply."""
         upstream = self._forwarding.pool.upstream_to(node, self._upstreams)
         self._asked.add(node)
@@ -191,19 +184,14 @@ class FanOut:
         is_overdue = isinstance(first, NodeRequest) and first.asked_ms + BEST_EFFORT_MS <= self.began_ms
         if not (self._is_best_effort and is_overdue):
             self._awaited.add(node)
-            NodeRequest(upstream, data, partial(self._record_reply, node))
+            NodeRequest(upstream, self._data, partial(self._record_reply, node))
 
     def _record_reply(self, node: Node, reply: bytes | None) -> None:
         """Store a node's reply. None stands for a failure, after which the timer asks again."""
         self._awaited.discard(node)
         if reply is None or self.is_over:
             return
-        if not (reply.startswith(b"-") and KnownError.NO_PLAIN_PART.matches(reply)):
-            self.replies[node] = reply
-        elif self._legacy_request and node.is_primary:
-            self._ask(node, self._legacy_request)
-        else:
-            self.unsupported.append(node)
+        self.replies[node] = reply
         if not self._awaited:
             self._poll()
 

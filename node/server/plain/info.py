@@ -83,7 +83,6 @@ class ClusterInfo:
                 upstreams,
                 encode_node_local(argv),
                 is_best_effort=is_quick,
-                legacy_request=data,
             )
         if not wanted:
             self._latest = totals

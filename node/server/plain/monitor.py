@@ -8,7 +8,6 @@ The proxy shows all nodes as one server, so it asks each of them (`fan_out.py`).
 from __future__ import annotations
 
 from shoal.node.resp.parser import Arguments
-from shoal.node.server.cluster.shard_queries.scatter_gather import address_of
 from shoal.node.server.monitoring.monitor import Monitors
 from shoal.node.server.plain import merges
 from shoal.node.server.plain.client import PlainClient
@@ -50,9 +49,6 @@ class Monitor:
     def _confirm(self, fan_out: FanOut) -> None:
         """Reply to MONITOR once the fan-out has ended. It fails unless every live node has accepted it."""
         error = fan_out.failure or next(filter(merges.is_error, fan_out.replies.values()), None)
-        if fan_out.unsupported:
-            address = address_of(fan_out.unsupported[0])
-            error = f"-ERR MONITOR needs a newer version of Shoal on {address}\r\n".encode()
         self._client.answer(error or b"+OK\r\n")
         if error:
             self.end()

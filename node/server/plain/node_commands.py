@@ -50,7 +50,6 @@ class NodeCommands:
             else upstreams,  # a plug-in may look at its client
             encode_node_local(argv),
             lambda node: wants_all or node.owns_slots,
-            legacy_request=encode_command(argv),
         )
         fan_out.then(client, lambda: _answer(client, entry, argv, fan_out, fan_out.failure))
 
@@ -83,7 +82,6 @@ class NodeCommands:
             self.upstreams[2],
             encode_node_local(argv),
             is_best_effort=True,
-            legacy_request=encode_command(argv),
         )
 
         def learn() -> None:

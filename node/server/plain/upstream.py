@@ -222,10 +222,7 @@ class Upstream(UpstreamPipeline):
             self._login.take_reply(printable(error))
             if self._login.refusal:
                 self._end(self._handshake_refusal(error))
-        elif not self._is_introduced and (
-            reply.startswith(b"+OK") or KnownError.UNKNOWN_COMMAND.matches(error)
-        ):
-            # This answers PLAIN-ENTRY, which Shoal 0.3 does not know.
+        elif not self._is_introduced and reply.startswith(b"+OK"):  # the answer to PLAIN-ENTRY
             self._is_introduced = True
         elif error:
             self._end(self._handshake_refusal(error))
@@ -252,8 +249,7 @@ class Upstream(UpstreamPipeline):
 
     def _handshake_refusal(self, error: bytes) -> Refusal:
         """Reword an error of the handshake, so that a client does not take it for one about itself."""
-        # Before 0.7, a node denies its cluster mode until it has loaded its files.
-        if error.startswith(_TRANSIENT) or KnownError.CLUSTER_DISABLED.matches(error):
+        if error.startswith(_TRANSIENT):
             return self._unreachable(printable(error))
         if KnownError.UNKNOWN_COMMAND.matches(error):
             problem = _OTHER_SERVER

@@ -191,7 +191,7 @@ class Session(Call, ClientConditions):
         self.burst_bytes = 0
         """See `nacks.limit_burst`."""
         self.proxy_id = ""
-        """For a link of a plain port: the node at its other end. Shoal 0.3 does not tell."""
+        """For a link of a plain port: the node at its other end."""
 
         self.parser = CommandParser()
         self.pending: deque[Arguments] = deque()

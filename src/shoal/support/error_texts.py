@@ -63,7 +63,6 @@ class KnownError(Enum):
 
     # The previous release matches these too, so their wording cannot change at once.
     NOT_ON_PLAIN_PORT = r"is not available on the plain port"
-    NO_PLAIN_PART = r"^-ERR unknown command 'PLAIN-PART'"
     REPLICA_LACKS_DIRECTIVE = r"Can't SYNC: the replica needs"
     SHARED_STATE_IS_OFF = r"^ERR cluster-shared-state is off"
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import pytest
 
 from shoal.cluster.slots import home_slot, key_slot
-from shoal.node.server.plain import upstream
 from tests.sim.nodes.node import BUS_PORT, PORT
 from tests.sim.plain.plain_cluster import A, B, PlainCluster, PlainConnection
 from tests.sim.plain.raw_clients import all_replies, send
@@ -152,20 +151,6 @@ def test_wait_survives_a_pause():
     client("SET", "k", 1)
     cluster.ask(cluster.home(1), "CLIENT", "PAUSE", 200)
     assert client("WAIT", 1, 0) == 1
-
-
-def test_a_link_that_does_not_name_its_entry_is_held_as_in_version_0_3(monkeypatch):
-    encode = upstream.encode_commands
-    monkeypatch.setattr(
-        upstream, "encode_commands", lambda lines: encode(lines).replace(b"-ENTRY", b"-OTHER")
-    )
-    cluster = PlainCluster(0)
-    client, end = cluster.plain(1), pause(cluster)
-    client.send("INCR", "n")
-    cluster.run(100)
-    assert len(cluster.home(1).server.blocked) == 1
-    end()
-    assert client.receive() == 1
 
 
 @pytest.mark.parametrize("is_plain", [True, False])

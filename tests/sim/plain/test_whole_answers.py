@@ -32,10 +32,6 @@ def keys_in(info):
     }
 
 
-def make_older(node):
-    del node.server.table.entries[b"plain-part"], node.server.table.entries[b"PLAIN-PART"]
-
-
 def cut_off(cluster, node):
     """The bus still works, so it is not marked as failed."""
     cluster.network.cut([cluster.entry.host], [node.host], PORT)
@@ -122,18 +118,6 @@ def test_info_in_a_transaction_or_a_script_says_what_it_lacks(cluster):
     client = cluster.plain()
     assert "missing_nodes:5" in client.pipeline("MULTI", "INFO", "EXEC")[-1][0]
     assert "missing_nodes:5" in client("EVAL", "return redis.call('info', 'keyspace')", 0)
-
-
-def test_a_primary_of_an_earlier_release_still_counts():
-    cluster = PlainCluster(0)
-    client, listener = cluster.plain(), cluster.plain(1)
-    make_older(cluster.home(1))
-    client.pipeline(*(f"SET {key} 1" for key in KEYS))
-    listener.pipeline("SUBSCRIBE news", "PSUBSCRIBE n*")
-    assert keys_in(client.info("INFO")) == {"db0": 3}
-    assert client.pipeline("PUBSUB NUMSUB news", "PUBSUB NUMPAT") == [["news", 1], 1]
-    assert client("MONITOR").startswith("ERR MONITOR needs a newer version")
-    assert client("CLIENT", "KILL", "TYPE", "pubsub") == 1
 
 
 # --- clients ---------------------------------------------------------------------------------------

@@ -25,7 +25,7 @@ _PROXY_PERMISSIONS = (b"+asking", b"+multi", b"+ping", b"+unwatch", b"+script|lo
 
 
 def plain_entry(session: ServerSession, node_id: bytes) -> Reply:
-    """Record the id of a link's proxy. Shoal 0.3 would refuse it as an argument of PLAIN-LINK."""
+    """Record the id of a link's proxy."""
     session.proxy_id = node_id.decode("latin-1")
     return OK
 
