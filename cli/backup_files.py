@@ -8,13 +8,11 @@ its list of nodes is pending. The renames come later, and can be resumed.
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple
 
 from shoal.cli.atomic_files import sync_folder
 from shoal.cli.errors import CliError
-from shoal.cli.file_checks import check_aof
 from shoal.cli.json_files import read_json
 from shoal.cli.network.addresses import Address
 from shoal.cluster.slot_sets import bits_of, ranges_to_bits
@@ -35,6 +33,8 @@ class Snapshot(NamedTuple):
     owned: int = 0
     importing: int = 0
     migrating: int = 0
+    departing: int = 0
+    """Those of `migrating` whose target is not in the backup."""
 
 
 def snapshot_name(address: Address, node_id: str) -> str:
@@ -109,24 +109,9 @@ def _prefer_staged(snapshot: Snapshot) -> Snapshot:
     return snapshot._replace(path=staged) if staged.exists() else snapshot
 
 
-def unread_files(source: Path, snapshots: Sequence[Snapshot]) -> list[Path]:
-    """Return the other snapshots and the AOFs in a folder. They may have keys that a restore lacks."""
-    patterns = ("*.[rR][dD][bB]", "*.aof", "*/*.aof.manifest")
-    found = {path for pattern in patterns for path in source.absolute().glob(pattern)}
-    return sorted(found.difference(_final_path(snapshot.path) for snapshot in snapshots))
-
-
-def has_later_commands(snapshot: Path, header: Mapping[bytes, bytes]) -> bool:
-    """Whether a snapshot is the base of an AOF that goes on, in the same file or in those beside it."""
-    if b"1" not in (header.get(b"aof-base"), header.get(b"aof-preamble")):
-        return False
-    if any(path.stat().st_size for path in snapshot.parent.glob("*.incr.aof")):
-        return True
-    return check_aof(snapshot, now_ms=0).commands > 0
-
-
 def _listed(directory: Path, nodes: Any) -> list[Snapshot]:
     """Return the snapshots of the primaries in a parsed nodes.json."""
+    names = {node["name"] for node in nodes}
     snapshots = [
         Snapshot(
             directory / snapshot_name(Address(node["host"], int(node["port"])), node["name"]),
@@ -134,6 +119,7 @@ def _listed(directory: Path, nodes: Any) -> list[Snapshot]:
             ranges_to_bits((_slot(ends[0]), _slot(ends[-1])) for ends in node["slots"]),
             bits_of(map(_slot, node.get("importing") or ())),
             bits_of(map(_slot, node.get("migrating") or ())),
+            bits_of(_slot(slot) for slot, peer in (node.get("migrating") or {}).items() if peer not in names),
         )
         for node in nodes
         if not node.get("replicate") and "witness" not in str(node.get("flags")).split(",")

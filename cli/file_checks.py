@@ -248,6 +248,16 @@ def _text(data: bytes) -> str:
     return data.decode("utf-8", "backslashreplace")
 
 
+def is_aof(path: Path) -> bool:
+    """Whether the name is that of a manifest, or of an AOF in a single file."""
+    return path.suffix in (".manifest", ".aof")
+
+
+def aof_files(aof: Path) -> tuple[Path, ...]:
+    """Return the files with an AOF's data in order. Raises CliError or OSError."""
+    return files_of_manifest(aof) if aof.suffix == ".manifest" else (aof,)
+
+
 def files_of_manifest(path: Path) -> tuple[Path, ...]:
     """Return the files in a manifest in order, base first. Raises CliError or OSError."""
     try:

@@ -1,8 +1,9 @@
-"""A temporary server that holds one snapshot at a time, so that the tool can read it with commands."""
+"""A temporary server that holds one snapshot or AOF at a time, so that the tool can read it with commands."""
 
 from __future__ import annotations
 
 import re
+import shutil
 from collections.abc import AsyncIterator
 from contextlib import ExitStack, asynccontextmanager, closing
 from pathlib import Path
@@ -10,12 +11,15 @@ from pathlib import Path
 from shoal.cli.embedded.errors import Error, public_errors
 from shoal.cli.embedded.snapshot_reader import SnapshotReader, wait_for_returned_pops
 from shoal.cli.errors import CliError
+from shoal.cli.file_checks import aof_files, is_aof
 from shoal.cli.local.state import read_log
 from shoal.cli.network.blocking import BlockingClient
 from shoal.cli.network.client import Client, Credentials, connected
 
 _DIRECTIVES = {"enable-debug-command": "local"}
-_SKIPPED_INDEXES = "skipping the data of the module type ft_index0"
+_SKIPPED_DATA = r"RDB: skipping the data of the module type (?!scdtype00)(.+)"
+"""The type scdtype00 has only the shard map of Redis's search, which is no data."""
+_TRUNCATED = r"Truncating the AOF (.+) at offset"
 _LEFT_OUT_LIBRARY = r"The library b'(\w+)' is left out: (.+)"
 
 
@@ -31,24 +35,51 @@ class SnapshotServer:
         self.link = link
         self.client = client
         """Unlike `link`, it limits neither the time of a call nor the size of payloads."""
-        self.skipped_indexes = False
-        """Whether the snapshot has search indexes in a format that Shoal cannot read."""
+        self.omissions: list[str] = []
+        """A sentence for each part of the file that was not loaded."""
 
     async def load(self, snapshot: Path) -> None:
         """Replace the server's data with that of a snapshot, and select database 0 on `link`."""
         await self.link.select(0)
         if snapshot == self._loaded:
             return
-        self._reader.link_to(snapshot)
+        if is_aof(snapshot):
+            self._copy_aof(snapshot)
+            command: tuple[str, ...] = ("DEBUG", "LOADAOF")
+        else:
+            self._reader.link_to(snapshot)
+            command = ("DEBUG", "RELOAD", "NOSAVE")
         earlier_log = self._log()
         try:
-            self.client.call("DEBUG", "RELOAD", "NOSAVE")
+            self.client.call(*command)
         except CliError as problem:
             lines = self._log().removeprefix(earlier_log).splitlines()
             raise CliError(f"cannot load {snapshot}", lines[-1:] or [str(problem)]) from problem
         wait_for_returned_pops(self.client)
         self._loaded = snapshot
-        self.skipped_indexes = _SKIPPED_INDEXES in self._log().removeprefix(earlier_log)
+        log = self._log().removeprefix(earlier_log)
+        self.omissions = [
+            *(
+                f"{snapshot.name} loads without the module data {each}"
+                for each in re.findall(_SKIPPED_DATA, log)
+            ),
+            *(f"{each} is cut short, so its last write is left out." for each in re.findall(_TRUNCATED, log)),
+        ]
+
+    def _copy_aof(self, aof: Path) -> None:
+        """Give the server a copy of an AOF, because it truncates one that is cut short. Raises OSError."""
+        folder = self._reader.process.node_dir / "appendonlydir"
+        shutil.rmtree(folder, ignore_errors=True)
+        folder.mkdir()
+        files = aof_files(aof)
+        manifest = folder / "appendonly.aof.manifest"
+        if files == (aof,):
+            shutil.copyfile(aof, folder / "appendonly.aof")
+            manifest.write_text("file appendonly.aof seq 1 type b\n")
+            return
+        for file in files:
+            shutil.copyfile(file, folder / file.name)
+        shutil.copyfile(aof, manifest)
 
     def left_out_libraries(self) -> dict[str, str]:
         """Why each library has lost a clash of names in its snapshot. A FUNCTION LIST must come first."""

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 
 import trio
 
-from shoal.cli.atomic_files import sync_folder
+from shoal.cli.atomic_files import PRIVATE_FILE, PRIVATE_FOLDER, sync_folder
 from shoal.cli.backup_files import (
     NODES_FILE,
     PENDING_NODES_FILE,
@@ -36,18 +36,27 @@ from shoal.cli.topology.health import Health, check_slots, print_check
 from shoal.cli.topology.migrations import Placement, read_placement, wait_for_migrations
 from shoal.cli.topology.standalone import find_standalone, standalone_entry
 from shoal.cli.topology.views import LiveNode, Topology
+from shoal.cluster.slot_sets import ALL_SLOTS
 
 _MIGRATION_TIMEOUT = 5.0
 _ATTEMPTS = 5
 _SETTLE_TIMEOUT = 60.0
 _QUIET_SECONDS = 0.5
+_WITHOUT_PAUSE = "To accept a moment for each shard, add --no-pause."
 _STANDALONE_ID = "standalone"
 
 
 async def run_backup(
-    seed: Address, credentials: Credentials, printer: Printer, *, directory: Path, replace: bool, pauses: bool
+    seed: Address,
+    credentials: Credentials,
+    printer: Printer,
+    *,
+    directory: Path,
+    replace: bool,
+    pauses: bool,
+    force: bool,
 ) -> None:
-    """Write the snapshots and nodes.json. Fails if a primary's data is missing."""
+    """Write the snapshots and nodes.json. A backup with gaps is kept, but fails unless forced."""
     if holds_backup(directory) and not replace:
         raise CliError(
             f"{directory} holds a backup; load it with shoal restore, name another folder, or add --replace"
@@ -56,10 +65,10 @@ async def run_backup(
     if await find_standalone(seed, credentials):
         await _back_up_standalone(seed, credentials, printer, directory)
         return
-    backup = Backup(seed, credentials, printer, directory, pauses=pauses)
+    backup = Backup(seed, credentials, printer, directory, pauses=pauses, force=force)
     files = await backup.run()
     view = backup.view
-    health = check_slots(backup.view)
+    health = check_slots(view)
     printer.line(f"Saving cluster configuration to: {directory / NODES_FILE}")
     rename_pending(directory)
     if not health.sound:
@@ -67,18 +76,27 @@ async def run_backup(
             "*** Cluster seems to have some problems, please be aware of it if you're going to restore this "
             "backup."
         )
-    missing = _missing_owners(view)
-    for address in missing:
-        printer.error(f"The keys of {address} are missing from this backup.")
-    for target in missing_targets(view):
-        printer.warning(f"Keys that have migrated to node {target} may be missing from this backup.")
+    gaps = list(_gaps(view))
+    for text in gaps:
+        printer.loss(text, is_accepted=force)
     _warn_of_outdated(directory, files, printer)
     if pauses and not backup.is_one_moment:
-        printer.warning(f"Each shard was saved at its own moment: {backup.why_not_one_moment}")
-    if not missing:
-        printer.ok(f"Backup created into: {directory}")
-    is_one_moment = backup.is_one_moment and not missing
+        text = f"Each shard was saved at its own moment: {backup.why_not_one_moment}."
+        printer.loss(text if force else f"{text} {_WITHOUT_PAUSE}", is_accepted=force)
+    printer.result(f"Backup created into: {directory}")
+    is_one_moment = backup.is_one_moment and not gaps
     printer.document({"directory": str(directory), "files": files, "one_moment": is_one_moment})
+
+
+def _gaps(view: Topology) -> Iterator[str]:
+    """Describe the keys that a backup of this cluster may lack."""
+    missing = _missing_owners(view)
+    for address in missing:
+        yield f"The keys of {address} are missing from this backup."
+    if not missing and (unowned := ALL_SLOTS & ~view.claimed_bits):
+        yield f"This backup lacks {count(unowned.bit_count(), 'slot')} without an owner."
+    for target in missing_targets(view):
+        yield f"Keys that have migrated to node {target} may be missing from this backup."
 
 
 async def _back_up_standalone(
@@ -111,7 +129,7 @@ def _warn_of_outdated(directory: Path, names: Collection[str], printer: Printer)
 
 def _make_folder(directory: Path) -> None:
     try:
-        directory.mkdir(parents=True, exist_ok=True)
+        directory.mkdir(PRIVATE_FOLDER, parents=True, exist_ok=True)
     except OSError as problem:
         raise CliError(
             f"cannot make the folder {directory} ({problem.strerror}); name another one"
@@ -120,7 +138,7 @@ def _make_folder(directory: Path) -> None:
 
 def _write_nodes(path: Path, nodes: Sequence[Mapping[str, Json]]) -> None:
     try:
-        write_json(path, nodes)
+        write_json(path, nodes, PRIVATE_FILE)
     except OSError as problem:
         raise CliError(f"cannot write {path} ({problem.strerror}); name another folder") from problem
 
@@ -132,12 +150,20 @@ class Backup:
     """
 
     def __init__(
-        self, seed: Address, credentials: Credentials, printer: Printer, directory: Path, *, pauses: bool
+        self,
+        seed: Address,
+        credentials: Credentials,
+        printer: Printer,
+        directory: Path,
+        *,
+        pauses: bool,
+        force: bool,
     ) -> None:
         self._credentials = credentials
         self._printer = printer
         self._directory = directory
         self._pauses = pauses
+        self._force = force
         self.view = Topology(seed, ())
         self.is_one_moment = False
         self.why_not_one_moment = ""
@@ -149,7 +175,8 @@ class Backup:
         """
         placement = await self._read_placement(waits_for_migrations=True)
         missing = _missing_owners(self.view)
-        print_check(self.view, check_slots(self.view), self._printer)
+        if (health := check_slots(self.view)).agreed_and_covered:  # gaps are reported at the end
+            print_check(self.view, health, self._printer)
         _make_folder(self._directory)
         for attempt in range(_ATTEMPTS):
             if attempt:
@@ -199,6 +226,11 @@ class Backup:
                 if self._pauses:
                     return await save_one_moment(paths, self._credentials, self._printer)
             except MomentMissedError as problem:
+                if holds_backup(self._directory) and not self._force:
+                    raise CliError(
+                        f"{problem}, so the backup in {self._directory} was not replaced",
+                        [_WITHOUT_PAUSE],
+                    ) from problem
                 self.why_not_one_moment = str(problem)
             self.is_one_moment = False
         return await for_each(list(paths), lambda node: save_snapshot(node, self._credentials, paths[node]))

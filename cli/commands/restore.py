@@ -1,29 +1,29 @@
 """`shoal restore`: load a backup into a standalone server, or into a cluster with any number of shards.
 
-A temporary server reads each snapshot, so this accepts every file that a node accepts. The keys then travel
-through the tool as DUMP payloads. Existing values are kept by default, so a restore can be repeated.
+A temporary server reads each snapshot or AOF, so this accepts every file that a node accepts. The keys then
+travel through the tool as DUMP payloads. Existing values are kept by default, so a restore can be repeated.
 """
 
 from __future__ import annotations
 
 import sys
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import AsyncExitStack
 from math import inf
 from pathlib import Path
 from typing import NamedTuple
 
-from shoal.cli.backup_files import Snapshot, find_snapshots, has_later_commands, unread_files
 from shoal.cli.compaction_rules import CompactionRuleCopier, read_compaction_rules
-from shoal.cli.console.output import Printer, confirm, text_of
+from shoal.cli.console.output import Printer, confirm, refuse_unless_forced, text_of
 from shoal.cli.console.wording import count
 from shoal.cli.errors import CliError, ReplyError
-from shoal.cli.file_checks import keys_in_doubt, read_header
+from shoal.cli.file_checks import keys_in_doubt
 from shoal.cli.function_libraries import load_library
 from shoal.cli.migration.key_mover import MigrateOptions
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import CALL_TIMEOUT, Client, Credentials
 from shoal.cli.restore_plan import Contents, Part, Plan, Rank, migrating_slots, owned_slots, plan_restore
+from shoal.cli.restore_sources import find_gaps, find_sources, handoffs_beside, read_source_header
 from shoal.cli.search_indexes import IndexCopier, databases_with_definitions, read_definitions
 from shoal.cli.settings.reading import read_libraries, reason_of
 from shoal.cli.snapshot_server import SnapshotServer, open_snapshot_server
@@ -40,11 +40,12 @@ from shoal.cli.transfer.key_restorer import KeyRestorer
 from shoal.cli.transfer.memory_check import MemoryCheck
 from shoal.cli.transfer.sources import open_target
 from shoal.cluster.slot_sets import ALL_SLOTS, bits_of
-from shoal.cluster.slots import SLOT_COUNT, home_slot, key_slot
+from shoal.cluster.slots import home_slot, key_slot
 from shoal.cluster.state.handoff_state import HANDOFFS_FIELD, WITHHELD_HANDOFFS_FIELD, parse_handoffs
 
 _SCAN_KEYS = 2000
 _CONFLICTS_NAMED = 10
+_NOTHING_RESTORED = "Nothing was restored."
 _PARTLY_RESTORED = "The backup may be partly restored. Run this again to complete it."
 
 
@@ -62,8 +63,8 @@ async def run_restore(
     force: bool,
 ) -> None:
     """Restore the keys, function libraries and search indexes. Fails if any of them was left out."""
-    snapshots = find_snapshots(source)
-    _warn_of_gaps(source, snapshots, printer)
+    snapshots = find_sources(source)
+    losses = list(find_gaps(source, snapshots))
     async with AsyncExitStack() as stack:
         server = await stack.enter_async_context(open_snapshot_server())
         sizes: dict[Path, dict[int, int]] = {}
@@ -72,12 +73,13 @@ async def run_restore(
             sizes[path], contents[path] = await _check_file(
                 server, path, printer, is_alone=len(snapshots) == 1
             )
+            losses += server.omissions
         plan = plan_restore(snapshots, contents, last_wins=options.replace)
-        _warn_of_copies(plan, printer)
-        _warn_of_strays(plan, sizes, printer)
-        _warn_of_doubted(plan, contents, printer)
+        losses += [*_unfinished_copies(plan), *_strays(plan, sizes), *_doubted(plan, contents)]
+        losses += await _revived(server, plan)
         if choice := _choose(source_database, target_database):
             sizes = _only_database(choice.source, sizes, printer)
+        refuse_unless_forced(printer, losses, _NOTHING_RESTORED, force=force)
         # A script gives --replace on purpose, so only a person is asked.
         asks = options.replace and not (dry_run or yes) and sys.stdin.isatty()
         if asks and not confirm(printer, f"Overwrite the keys of {seed} with {source}?", assume_yes=False):
@@ -86,7 +88,8 @@ async def run_restore(
         cluster = await stack.enter_async_context(open_target(seed, credentials, options.timeout_ms))
         _require_writable(cluster, printer)
         used = {
-            path: await _map_databases(path, keys, choice, cluster, printer) for path, keys in sizes.items()
+            path: await _map_databases(path, keys, choice, cluster, printer, force=force)
+            for path, keys in sizes.items()
         }
         loaded = Dataset(SingleConnection(server.link), "the snapshot", inf, options.batch_keys)
         memory_check = MemoryCheck(cluster, replace=options.replace, may_write=not dry_run)
@@ -111,16 +114,7 @@ async def run_restore(
                 raise CliError(str(problem), [*problem.details, *partly]) from problem
             kept = conflicts.summary(names_all=printer.as_json)
     _report_disputed(keys.disputed, printer, knows_owners=bool(owned_slots(snapshots)))
-    _warn_of_revived(keys.revived, printer)
     _summarize(restorer, counts, kept, printer, dry_run=dry_run, replace=options.replace)
-
-
-def _warn_of_gaps(source: Path, snapshots: Sequence[Snapshot], printer: Printer) -> None:
-    slots = owned_slots(snapshots).bit_count()
-    if 0 < slots < SLOT_COUNT:
-        printer.warning(f"This backup lacks {count(SLOT_COUNT - slots, 'slot')}.")
-    for path in unread_files(source, snapshots):
-        printer.warning(f"Ignoring {path}, which is not a snapshot of this backup.")
 
 
 class DatabasePair(NamedTuple):
@@ -139,7 +133,7 @@ def _choose(source: int | None, target: int | None) -> DatabasePair | None:
 def _only_database(
     database: int, sizes: Mapping[Path, Mapping[int, int]], printer: Printer
 ) -> dict[Path, dict[int, int]]:
-    """Reduce each snapshot's key counts to the chosen database, and warn of the others."""
+    """Reduce each snapshot's key counts to the chosen database, and name the others."""
     present = {index for keys in sizes.values() for index in keys}
     if present and database not in present:
         raise CliError(
@@ -147,7 +141,7 @@ def _only_database(
             [f"Name one, as in --from-database {min(present)}. For all, give no number, also in the URL."],
         )
     if others := present - {database}:
-        printer.warning(f"Leaving out {name_databases(others)}, because you named database {database}.")
+        printer.line(f"Leaving out {name_databases(others)}, because you named database {database}.")
     return {path: {database: keys[database]} if database in keys else {} for path, keys in sizes.items()}
 
 
@@ -177,19 +171,26 @@ def _require_writable(cluster: Cluster, printer: Printer) -> None:
 
 
 async def _map_databases(
-    path: Path, keys: Mapping[int, int], choice: DatabasePair | None, cluster: Cluster, printer: Printer
+    path: Path,
+    keys: Mapping[int, int],
+    choice: DatabasePair | None,
+    cluster: Cluster,
+    printer: Printer,
+    *,
+    force: bool,
 ) -> dict[int, int]:
-    """Map the snapshot's databases to those of the target, and report the keys that have no place there."""
+    """Map the snapshot's databases to those of the target, and refuse if keys have no place there."""
     if choice is not None:
         await cluster.require_database(choice.target)
         return dict.fromkeys(keys, choice.target)
     fitting = {index: index for index in keys if await cluster.has_database(index)}
     if others := [index for index in keys if keys[index] and index not in fitting]:
-        printer.error(
+        loss = (
             f"{path} has keys in {', '.join(f'db{index}' for index in others)}, which {cluster.seed} lacks. "
-            f"Leaving out {count(sum(keys[index] for index in others), 'key')}; "
-            f"to keep all, restore into a standalone server with at least {max(others) + 1} databases."
+            f"That leaves out {count(sum(keys[index] for index in others), 'key')}."
         )
+        remedy = f"To keep all, restore into a standalone server with at least {max(others) + 1} databases."
+        refuse_unless_forced(printer, [loss], remedy, force=force)
     return fitting
 
 
@@ -200,21 +201,26 @@ def _report_disputed(keys: Sequence[bytes], printer: Printer, *, knows_owners: b
     some = ", ".join(map(text_of, keys[:_CONFLICTS_NAMED]))
     problem = f"The snapshots disagree about {count(len(keys), 'key')}, such as {some}"
     if knows_owners:
-        printer.warning(f"{problem}. Each has the value of its slot's owner.")
+        printer.line(f"{problem}. Each has the value of its slot's owner.")
     else:
         printer.error(f"{problem}. To choose their values, restore one of the files with --replace.")
 
 
-def _warn_of_revived(keys: set[bytes], printer: Printer) -> None:
-    """Name the keys that one snapshot has, and another lists as deleted.
+async def _revived(server: SnapshotServer, plan: Plan) -> list[str]:
+    """Describe the keys that one snapshot has, and another lists as deleted.
 
     They cannot be left out: a client may have created one again, between the moments of the two snapshots.
     """
-    for key in sorted(keys):
-        printer.warning(
-            f"{text_of(key)} was deleted during a migration, but another snapshot has a copy. "
-            "It is included, and is probably outdated."
-        )
+    revived: set[bytes] = set()
+    for part in plan.parts:
+        if keys := [key for key in plan.tombstones if part.slots >> key_slot(key) & 1]:
+            await server.load(part.snapshot.path)
+            found = await server.link.call_many([("EXISTS", key) for key in keys])
+            revived.update(key for key, exists in zip(keys, found, strict=True) if exists)
+    return [
+        f"{text_of(key)} was deleted during a migration, but comes back from another snapshot."
+        for key in sorted(revived)
+    ]
 
 
 def _summarize(
@@ -258,19 +264,15 @@ async def _check_file(
         await server.load(snapshot)
         used = dict.fromkeys(await databases_with_definitions(server.link), 0)
         used |= keys_by_database(parse_info(server.client.call("INFO", "keyspace").text))
-        header = read_header(snapshot)
+        header = read_source_header(snapshot)
         withheld = parse_handoffs(header.get(WITHHELD_HANDOFFS_FIELD, b"").decode())
         handoffs = parse_handoffs(header.get(HANDOFFS_FIELD, b"").decode()) + withheld
+        handoffs += handoffs_beside(snapshot)
         in_doubt = keys_in_doubt(header)
     except ValueError as problem:
         raise CliError(f"cannot load {snapshot}: {problem}; nothing was restored") from problem
     except CliError as problem:
         raise CliError(f"{problem}; nothing was restored", problem.details) from problem
-    if has_later_commands(snapshot, header):
-        printer.error(
-            f"{snapshot} is only the start of an AOF, so the later writes are left out. "
-            "To keep them, start a server on the AOF, and use shoal import."
-        )
     if is_alone and not handoffs:
         return used, Contents(ALL_SLOTS, ())  # nothing depends on where its keys are
     slots = {home_slot(index) for index in used if index}
@@ -282,18 +284,18 @@ async def _check_file(
     return used, Contents(bits_of(slots), handoffs, tombstones, withheld)
 
 
-def _warn_of_copies(plan: Plan, printer: Printer) -> None:
+def _unfinished_copies(plan: Plan) -> Iterator[str]:
     """Name the copies of migrations that are restored, because no snapshot is known to supersede them."""
     for part in plan.parts:
         if part.rank >= Rank.PAUSED and (slots := part.slots & ~part.snapshot.owned):
             amount = count(slots.bit_count(), "slot")
-            printer.warning(
+            yield (
                 f"{part.snapshot.path.name} was saved during a migration of {amount}. "
-                "Their keys are included, but may be outdated or incomplete."
+                "Their keys may be outdated or incomplete."
             )
 
 
-def _warn_of_strays(plan: Plan, sizes: Mapping[Path, Mapping[int, int]], printer: Printer) -> None:
+def _strays(plan: Plan, sizes: Mapping[Path, Mapping[int, int]]) -> Iterator[str]:
     """Name the snapshots from which keys are restored although another node owns their slots."""
     # A node also marks the slots of stray keys as importing, so only the source's mark shows a migration.
     migrating = migrating_slots(part.snapshot for part in plan.parts)
@@ -304,17 +306,17 @@ def _warn_of_strays(plan: Plan, sizes: Mapping[Path, Mapping[int, int]], printer
         arriving = part.snapshot.importing & migrating
         strays = part.slots & ~arriving & ~home_slots
         if part.rank is Rank.SHADOWED and strays:
-            printer.warning(
+            yield (
                 f"{path.name} has keys in {count(strays.bit_count(), 'slot')} that another node owns. "
-                "They are included, but may be outdated or incomplete."
+                "They may be outdated or incomplete."
             )
 
 
-def _warn_of_doubted(plan: Plan, contents: Mapping[Path, Contents], printer: Printer) -> None:
+def _doubted(plan: Plan, contents: Mapping[Path, Contents]) -> Iterator[str]:
     """Name the copies that are left out, although their node doubted that the slots' owner has the keys."""
     for path, content in contents.items():
         if left_out := content.doubted & ~plan.slots_from(path):
-            printer.warning(
+            yield (
                 f"Leaving out the keys of {count(left_out.bit_count(), 'slot')} in {path.name}, "
                 "which are from an interrupted migration. They may be outdated or incomplete, but the slots' "
                 "owner may lack them. To see them, restore that file alone into an empty server."
@@ -358,11 +360,6 @@ class Restorer:
         await self._copy_libraries(link)
         self.left_out_libraries |= server.left_out_libraries()
         await self._copy_indexes(link, slots, choice)
-        if server.skipped_indexes:
-            self.indexes.note_missed(
-                f"Any search indexes in {part.snapshot.path.name} are left out, because Shoal cannot "
-                "read their format. Create them with FT.CREATE."
-            )
         for index, into in databases.items():
             if index and not _slots_in(index, slots):
                 continue

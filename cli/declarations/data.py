@@ -10,7 +10,13 @@ from typing import TYPE_CHECKING
 from shoal.cli.console.argument_values import natural, one_server, path_name, positive
 from shoal.cli.console.output import Printer
 from shoal.cli.declarations.command import Command, Work, bind_options
-from shoal.cli.declarations.shared_options import add_option, add_seed, add_transfer_options, migrate_options
+from shoal.cli.declarations.shared_options import (
+    add_force,
+    add_option,
+    add_seed,
+    add_transfer_options,
+    migrate_options,
+)
 from shoal.cli.declarations.sides import Sides
 
 if TYPE_CHECKING:
@@ -147,6 +153,7 @@ class Backup(Command):
         add_option(
             parser, "no-pause", action="store_true", help="do not pause writes; each shard has its own moment"
         )
+        add_force(parser, "accept a backup that lacks a shard, or that could not pause writes")
 
     def bind(self, options: Namespace, credentials: Credentials, printer: Printer) -> Work:
         from shoal.cli.commands.backup import run_backup
@@ -178,7 +185,7 @@ class Restore(Command):
     def add_options(self, parser: ArgumentParser) -> None:
         add_seed(parser, alone=False)
         parser.add_argument(
-            "directory", type=path_name, help="a backup, a folder of snapshots, or one snapshot"
+            "directory", type=path_name, help="a backup, a server's folder, snapshots, or an AOF"
         )
         add_option(
             parser, "dry-run", action="store_true", help="check the files and count the keys, change nothing"
@@ -187,7 +194,7 @@ class Restore(Command):
             "--from-database", type=natural, metavar="N", help="restore only this one, into that of the URL"
         )
         add_option(parser, "yes", action="store_true", help="do not ask before --replace overwrites keys")
-        _add_force(parser)
+        add_force(parser, "restore even if keys will be missing, outdated or evicted")
         add_transfer_options(parser)
 
     def bind(self, options: Namespace, credentials: Credentials, printer: Printer) -> Work:

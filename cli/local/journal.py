@@ -20,6 +20,7 @@ from typing import Any, TypeVar
 
 import trio
 
+from shoal.cli.atomic_files import PRIVATE_FILE, PRIVATE_FOLDER
 from shoal.cli.console.terminal import print_stderr
 from shoal.cli.errors import CliError
 from shoal.cli.json_files import read_json, write_json
@@ -56,8 +57,8 @@ class Journal:
     def save(self, decision: object) -> None:
         """Save a decision as JSON. If that fails, as in a read-only container, the command goes on."""
         try:
-            _folder().mkdir(mode=0o700, parents=True, exist_ok=True)
-            write_json(_folder() / self._name, {"request": self._request, "decision": decision})
+            _folder().mkdir(PRIVATE_FOLDER, parents=True, exist_ok=True)
+            write_json(_folder() / self._name, {"request": self._request, "decision": decision}, PRIVATE_FILE)
         except (CliError, OSError):
             print_stderr(
                 "Cannot keep a journal, so after an interruption this command would start over. "

@@ -19,6 +19,7 @@ from typing import NamedTuple
 
 import trio
 
+from shoal.cli.atomic_files import PRIVATE_FILE
 from shoal.cli.errors import CliError, ConnectionLostError, ReplyError
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Client, Credentials, connected
@@ -50,7 +51,8 @@ async def write_snapshot(address: Address, chunks: AsyncGenerator[bytes], path: 
     partial = path.with_name(path.name + ".partial")
     size = 0
     try:
-        async with aclosing(chunks), await trio.open_file(partial, "wb") as file:
+        partial.unlink(missing_ok=True)  # one that a killed run has left would keep its mode
+        async with aclosing(chunks), await trio.open_file(partial, "xb", opener=_open_private) as file:
             async for data in chunks:
                 if not size and not data.startswith(_MAGIC):
                     raise CliError(f"{address} sent something that is no snapshot: {data[:16]!r}")
@@ -64,6 +66,10 @@ async def write_snapshot(address: Address, chunks: AsyncGenerator[bytes], path: 
     finally:
         partial.unlink(missing_ok=True)
     return size
+
+
+def _open_private(path: str, flags: int) -> int:
+    return os.open(path, flags, PRIVATE_FILE)
 
 
 async def _has_valkey_field_expiry(link: Client) -> bool:

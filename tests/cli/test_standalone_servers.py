@@ -134,9 +134,11 @@ def test_backups_go_from_a_standalone_to_a_cluster_and_back(primary, tmp_path):
     fill(primary, BASICS)
     assert shoal("backup", primary.address, tmp_path / "backup").status == 0
     with running_cluster(tmp_path / "cluster", 2, 0, *QUICK_SYNC) as nodes:
-        done = shoal("restore", nodes[0].address, tmp_path / "backup")
-        assert (done.status, [node.ask("DBSIZE") for node in nodes]) == (1, [1, 1])
-        assert "has keys in db9" in done.out and "Leaving out 1 key;" in done.out
+        refused = shoal("restore", nodes[0].address, tmp_path / "backup")
+        assert (refused.status, [node.ask("DBSIZE") for node in nodes]) == (1, [0, 0])
+        assert "has keys in db9" in refused.err and "leaves out 1 key." in refused.err
+        done = shoal("restore", nodes[0].address, tmp_path / "backup", "--force")
+        assert (done.status, [node.ask("DBSIZE") for node in nodes]) == (0, [1, 1])
         done = shoal("backup", nodes[0].address, tmp_path / "backup", "--replace")
         assert (done.status, done.out.count("standalone.rdb is of an earlier backup")) == (0, 1)
     empty(primary)

@@ -130,8 +130,8 @@ def test_a_backup_whose_pause_ran_out_does_not_claim_one_moment(shards, reader, 
     monkeypatch.setattr(backup_moment, "_LEASES", (0.05, 0.1))
     monkeypatch.setattr(backup_moment, "request_snapshot", request_after_a_write)
     done = shoal("backup", shards[0].address, tmp_path, "--json")
-    assert (done.status, done.document["one_moment"]) == (0, False)
-    assert "ran out" in done.document["warnings"][0]
+    assert (done.status, done.document["one_moment"]) == (1, False)
+    assert "ran out" in done.document["errors"][0]
     assert all(saved_counters(reader, tmp_path))
 
 
@@ -202,13 +202,16 @@ def test_the_pause_of_an_operator_outlasts_a_backup(shards, tmp_path):
 
 
 @pytest.mark.parametrize("lacking", ["-client|pause", "-psync", "-info"])
-def test_a_user_who_cannot_pause_gets_a_backup_and_a_warning(shards, reader, tmp_path, lacking):
+def test_a_user_who_cannot_pause_gets_a_backup_and_an_error(shards, reader, tmp_path, lacking):
     increment(shards)
     for node in shards:
         node.ask("ACL", "SETUSER", "saver", "reset", "on", ">secret", "+@all", lacking)
     done = shoal("backup", shards[0].address, tmp_path, "--user", "saver", "-a", "secret")
-    assert done.status == 0
-    assert "[WARNING] Each shard was saved at its own moment" in done.out and "NOPERM" in done.out
+    assert done.status == 1
+    assert "[ERR] Each shard was saved at its own moment" in done.out and "NOPERM" in done.out
+    again = ("backup", shards[0].address, tmp_path, "--user", "saver", "-a", "secret", "--replace")
+    assert "was not replaced" in shoal(*again).err
+    assert shoal(*again, "--force").status == 0
     assert all(saved_counters(reader, tmp_path))
 
 

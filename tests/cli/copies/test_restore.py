@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import shutil
 from collections.abc import Iterator
 from pathlib import Path
 from types import SimpleNamespace
@@ -13,6 +14,7 @@ import trio
 
 from shoal.cli.embedded import Cluster, Server
 from shoal.cli.embedded.snapshot_reader import SnapshotReader
+from shoal.cli.file_checks import aof_files
 from shoal.cli.transfer.arrivals import Arrivals
 from shoal.cli.transfer.key_restorer import KeyRestorer
 from shoal.cluster.slots import key_slot
@@ -53,6 +55,15 @@ def emptied(shared: Cluster, tmp_path: Path) -> Cluster:
     assert shoal("backup", shared.url, tmp_path).status == 0
     shared.reset()
     return shared
+
+
+def refused_then_forced(cluster: Cluster, source: Path, loss: str) -> None:
+    """Check that a restore changes nothing because of this loss, and that --force accepts and states it."""
+    before = contents(cluster)
+    refused = shoal("restore", cluster.url, source, "--yes")
+    assert (refused.status, loss in refused.err, contents(cluster)) == (1, True, before), refused
+    forced = shoal("restore", cluster.url, source, "--force", "--json")
+    assert (forced.status, loss in str(forced.document["accepted_losses"])) == (0, True), forced
 
 
 def contents(cluster: Cluster) -> dict[str, bytes]:
@@ -111,9 +122,9 @@ def test_only_the_snapshot_with_unreadable_indexes_is_reported(emptied, tmp_path
     saved = b"".join(encode_saved(indexes, encode_string, (1,)))
     (tmp_path / "nodes.json").unlink()
     (tmp_path / "future.rdb").write_bytes(b"REDIS0012\xf7" + saved + b"\xff" + bytes(8))
-    done = shoal("restore", emptied.url, tmp_path)
-    (note,) = [line for line in done.lines if "Any search indexes" in line]
-    assert "future.rdb" in note and contents(emptied) == DATA
+    refused_then_forced(emptied, tmp_path, "future.rdb loads without the module data ft_index0")
+    assert contents(emptied) == DATA
+    assert shoal("restore", emptied.url, tmp_path).err.count("loads without") == 1
 
 
 def test_a_folder_of_plain_snapshots_is_restored(emptied, tmp_path):
@@ -139,9 +150,8 @@ def plain_snapshot_with(folder: Path, key: str) -> Path:
 def test_the_keys_of_a_migration_are_restored_from_a_file_saved_before_it_ended(emptied, tmp_path, field):
     arriving = Handoff("1" * 40, Stage.ARRIVING, 1 << key_slot(b"b"), "2" * 40, "3" * 40)
     add_header_field(plain_snapshot_with(tmp_path, "b"), field, format_handoffs([arriving]).encode())
-    done = shoal("restore", emptied.url, tmp_path, "--json")
-    assert done.status == 0 and contents(emptied) == DATA
-    assert "during a migration of 1 slot" in str(done.document["warnings"])
+    refused_then_forced(emptied, tmp_path, "during a migration of 1 slot")
+    assert contents(emptied) == DATA
 
 
 def swap_snapshots(folder: Path) -> Path:
@@ -155,33 +165,36 @@ def swap_snapshots(folder: Path) -> Path:
 
 
 @pytest.mark.parametrize("marks", [(), ("importing",), ("importing", "migrating")])
-def test_keys_of_another_nodes_slot_cause_a_warning_unless_it_was_migrating(emptied, tmp_path, marks):
-    assert shoal("restore", emptied.url, tmp_path, "--json", "--dry-run").document["warnings"] == []
+def test_keys_of_another_nodes_slot_need_force_unless_it_was_migrating(emptied, tmp_path, marks):
+    assert shoal("restore", emptied.url, tmp_path, "--dry-run").status == 0
     other = swap_snapshots(tmp_path)
     nodes = json.loads((tmp_path / "nodes.json").read_text())
     for node in nodes:
         mark = "importing" if node["name"] in other.name else "migrating"
         if mark in marks:
-            node[mark] = {str(key_slot(b"b")): "1" * 40}
+            node[mark] = {str(key_slot(b"b")): next(each["name"] for each in nodes if each is not node)}
     (tmp_path / "nodes.json").write_text(json.dumps(nodes))
-    done = shoal("restore", emptied.url, tmp_path, "--json")
-    assert done.status == 0 and contents(emptied) == DATA
-    warns = f"{other.name} has keys in 1 slot that another node owns" in str(done.document["warnings"])
-    assert warns is ("migrating" not in marks)
+    is_refused = f"{other.name} has keys in 1 slot" in shoal("restore", emptied.url, tmp_path).err
+    assert (is_refused, contents(emptied)) == ("migrating" not in marks, {})  # "a" is a stray key too
+    refused_then_forced(emptied, tmp_path, "has keys in 1 slot that another node owns")
+    assert contents(emptied) == DATA
 
 
-@pytest.mark.parametrize(("field", "warns"), [(HANDOFFS_FIELD, False), (WITHHELD_HANDOFFS_FIELD, True)])
-def test_hidden_keys_that_their_owner_may_lack_are_left_out_with_a_warning(emptied, tmp_path, field, warns):
+@pytest.mark.parametrize(("field", "is_refused"), [(HANDOFFS_FIELD, False), (WITHHELD_HANDOFFS_FIELD, True)])
+def test_hidden_keys_that_their_owner_may_lack_are_left_out_only_with_force(
+    emptied, tmp_path, field, is_refused
+):
     other = swap_snapshots(tmp_path)
     slots = 1 << key_slot(b"b") | 1 << key_slot(b"f")
     discarding = Handoff("1" * 40, Stage.DISCARDING, slots, "2" * 40, "3" * 40)
     add_header_field(other, field, format_handoffs([discarding]).encode())
-    done = shoal("restore", emptied.url, tmp_path, "--json")
-    assert done.status == 0 and contents(emptied) == {"a": DATA["a"]}
-    assert (f"Leaving out the keys of 1 slot in {other.name}" in str(done.document["warnings"])) is warns
-    alone = shoal("restore", emptied.url, other, "--json")
+    loss = f"Leaving out the keys of 1 slot in {other.name}"
+    assert (loss in shoal("restore", emptied.url, tmp_path).err) is is_refused
+    assert shoal("restore", emptied.url, tmp_path, "--force").status == 0
+    assert contents(emptied) == {"a": DATA["a"]}
+    alone = shoal("restore", emptied.url, other, "--json", "--force")
     assert alone.status == 0 and contents(emptied) == DATA
-    assert "Leaving out" not in str(alone.document["warnings"])
+    assert "Leaving out" not in str(alone.document["accepted_losses"])
 
 
 @pytest.mark.parametrize("options", [(), ("--replace",)])
@@ -201,18 +214,76 @@ def test_snapshots_that_disagree_about_a_key_fail_the_restore(emptied, tmp_path,
 def test_a_key_that_another_snapshot_lists_as_deleted_is_named(emptied, tmp_path):
     doubts = doubt_format.format_keys("1" * 40, {key: frozenset({"2" * 40}) for key in (b"a", b"b", b"c")})
     add_header_field(plain_snapshot_with(tmp_path, "b"), doubt_format.FIELD, doubts)
-    done = shoal("restore", emptied.url, tmp_path, "--json")
-    (warning,) = done.document["warnings"]
-    assert warning.startswith("a was deleted during a migration")
-    assert (done.status, contents(emptied)) == (0, DATA)
+    refused_then_forced(emptied, tmp_path, "a was deleted during a migration")
+    assert contents(emptied) == DATA
+    assert shoal("restore", emptied.url, tmp_path).err.count("was deleted") == 1
 
 
-def test_the_base_of_an_aof_does_not_pass_for_all_of_it(emptied, tmp_path):
-    add_header_field(plain_snapshot_with(tmp_path, "b"), b"aof-base", b"1")
-    (tmp_path / "appendonly.aof.1.incr.aof").write_bytes(b"*3\r\n$3\r\nSET\r\n$1\r\nc\r\n$1\r\n1\r\n")
-    done = shoal("restore", emptied.url, tmp_path, "--json")
-    assert done.status == 1 and "only the start of an AOF" in str(done.document["errors"])
-    assert "incr.aof" in str(done.document["warnings"])
+@pytest.fixture(scope="module")
+def crashed(tmp_path_factory) -> Path:
+    """The folder of a crashed server. Its snapshot and its AOF's base have only "a", with an old value."""
+    folder = tmp_path_factory.mktemp("crashed")
+    with Server(directory=folder) as server, server.client() as client:
+        client.set("a", "old")
+    config = {"appendonly": "yes", "appendfsync": "always", "save": ""}
+    with Server(directory=folder, config=config) as server, server.client() as client:
+        client.mset(DATA)
+        return shutil.copytree(folder, tmp_path_factory.mktemp("copy"), dirs_exist_ok=True)
+
+
+@pytest.mark.parametrize("named", ["", "appendonlydir", "appendonlydir/appendonly.aof.manifest", "one.aof"])
+def test_an_aof_is_restored_whole(shared, crashed, tmp_path, named):
+    shared.reset()
+    folder = shutil.copytree(crashed / "appendonlydir", tmp_path / "appendonlydir")
+    if named == "one.aof":
+        parts = aof_files(folder / "appendonly.aof.manifest")
+        (tmp_path / named).write_bytes(b"".join(part.read_bytes() for part in parts))
+    done = shoal("restore", shared.url, tmp_path / named)
+    assert (done.lines[-1], contents(shared)) == ("[OK] Restored 2 keys.", DATA), done
+    if named == "one.aof":
+        renamed = (tmp_path / named).rename(tmp_path / "one.bak")
+        assert "has commands after its snapshot" in shoal("restore", shared.url, renamed).err
+
+
+@pytest.mark.parametrize(("pattern", "loss"), [("*.rdb", "AOF is left out"), ("*/*.rdb", "part of an AOF")])
+def test_a_snapshot_does_not_pass_for_the_aof_beside_it(shared, crashed, pattern, loss):
+    shared.reset()
+    (snapshot,) = crashed.glob(pattern)
+    refused_then_forced(shared, crashed if snapshot.parent == crashed else snapshot, loss)
+    assert contents(shared) == {"a": b"old"}
+
+
+def test_an_aof_that_is_cut_short_needs_force_and_stays_as_it_is(shared, crashed, tmp_path):
+    shared.reset()
+    shutil.copytree(crashed / "appendonlydir", tmp_path, dirs_exist_ok=True)
+    last = aof_files(tmp_path / "appendonly.aof.manifest")[-1]
+    torn = last.read_bytes() + b"*3\r\n$3\r\nSET"
+    last.write_bytes(torn)
+    refused_then_forced(shared, tmp_path, "is cut short")
+    assert (contents(shared), last.read_bytes()) == (DATA, torn)
+
+
+def test_a_backup_without_a_shard_is_taken_and_restored_only_with_force(emptied, tmp_path):
+    with emptied.client() as client:
+        client.mset_nonatomic(DATA)
+    emptied.kill(emptied.nodes[1])
+    assert shoal("backup", emptied.url, tmp_path / "failed").status == 1
+    assert shoal("backup", emptied.url, tmp_path / "forced", "--force").status == 0
+    emptied.reset()
+    refused_then_forced(emptied, tmp_path / "forced", "This backup lacks 8")
+    assert contents(emptied) == {"b": DATA["b"]}
+
+
+def test_a_backup_without_the_target_of_a_migration_needs_force(emptied, tmp_path):
+    first, *others = json.loads((tmp_path / "nodes.json").read_text())
+    (tmp_path / "nodes.json").write_text(json.dumps([first | {"migrating": {"7": "1" * 40}}, *others]))
+    refused_then_forced(emptied, tmp_path, "lacks the node to which keys of 1 slot had migrated")
+
+
+def test_only_its_owner_can_read_a_backup(emptied, tmp_path):
+    assert shoal("backup", emptied.url, tmp_path / "new").status == 0
+    modes = [path.stat().st_mode & 0o777 for path in (tmp_path / "new", *(tmp_path / "new").iterdir())]
+    assert modes == [0o700, 0o600, 0o600, 0o600]
 
 
 def test_an_unacknowledged_pop_returns_to_its_list(emptied, tmp_path):
@@ -235,8 +306,8 @@ def test_one_snapshot_is_restored_and_its_other_databases_are_named(shared, tmp_
     with Server(directory=tmp_path) as server, server.client() as first, server.client(db=1) as second:
         first.mset(DATA)
         second.set("other", "value")
-    done = shoal("restore", shared.url, tmp_path / "dump.rdb")
-    assert (done.status, "has keys in db1" in done.out, contents(shared)) == (1, True, DATA)
+    refused_then_forced(shared, tmp_path / "dump.rdb", "has keys in db1")
+    assert contents(shared) == DATA
 
 
 @pytest.mark.smoke
