@@ -8,7 +8,7 @@ from pathlib import Path
 
 import trio
 
-from shoal.cli.console.output import Printer
+from shoal.cli.console.output import Printer, refuse_unless_forced
 from shoal.cli.diagnosis.plans import warn_of_plan
 from shoal.cli.errors import CliError, NotInClusterModeError
 from shoal.cli.local.journal import Journal
@@ -62,6 +62,7 @@ async def run_add_node(
     primary_id: str | None,
     start_in: Path | None = None,
     own_settings: bool = False,
+    force: bool = False,
 ) -> None:
     """Add the node as a replica, a witness or a primary without slots. `start_in` is a local cluster."""
     passwords: list[str | None] = [None]
@@ -100,9 +101,11 @@ async def run_add_node(
         if primary is not None:
             planned = with_replica(planned, node.id, primary.id)
         await warn_of_plan(cluster, planned, printer)
-        await _copy_settings(
+        omissions = await _copy_settings(
             cluster, newcomer, node, primary, printer, start_in=start_in, own_settings=own_settings
         )
+        remedy = f"Allow that, or configure {new} yourself and add --own-settings."
+        refuse_unless_forced(printer, omissions, remedy, force=force)
         if primary is not None:
             await _require_same_durability(link, cluster.connection(primary.id))
         printer.trace(f"Send CLUSTER MEET to node {new} to make it join the cluster.")
@@ -131,13 +134,16 @@ async def _copy_settings(
     *,
     start_in: Path | None,
     own_settings: bool,
-) -> None:
-    """Copy and save the settings. What an interrupted run has copied no longer differs, but is not saved."""
+) -> list[str]:
+    """Copy and save the settings, and return what could not be copied.
+
+    What an interrupted run has copied no longer differs, but is not saved.
+    """
     local_ids = () if start_in is None else read_membership(start_in, require_state(start_in)).ids.values()
     journal = _journal(node)
     is_resumed = journal.read(bool) is True
     journal.save(True)
-    await copy_settings(
+    omissions = await copy_settings(
         cluster,
         newcomer,
         node,
@@ -148,6 +154,7 @@ async def _copy_settings(
         is_resumed=is_resumed,
     )
     journal.save(False)
+    return omissions
 
 
 def _journal(node: LiveNode) -> Journal:

@@ -66,7 +66,7 @@ async def run_call(
         if placement is not None:
             await cluster.load()
             if await read_placement(cluster) != placement:
-                printer.warning(
+                printer.error(
                     "Keys moved or a primary changed meanwhile, so the command may have missed keys."
                 )
         for lost in view.unreachable:

@@ -47,7 +47,7 @@ class _Facts(NamedTuple):
 
     states: InfoByNode
     key_counts: KeyCounts | None
-    hidden_key_warnings: list[str]
+    hidden_key_problems: list[str]
     migrations: list[Migration]
     settings: Comparison
 
@@ -81,8 +81,8 @@ async def run_check(
     problems = [*broken, *_stray_lines(view, health), *migrations]
     for line in problems:
         printer.line(str(line))
-    for text in facts.hidden_key_warnings:
-        printer.warning(text)
+    for text in facts.hidden_key_problems:
+        printer.error(text)
     durable = _print_durable_findings(findings, printer)
     warnings = list(briefs.availability_lines(poll, findings))
     warnings += (briefs.condition_line(poll, each) for each in lost_redundancy(poll))
@@ -102,7 +102,9 @@ async def run_check(
     differences = _check_settings(facts.settings, printer, strict=strict)
     has_durable_problem = not all(each.is_warning for each in durable)
     has_stuck_migration = any(each.command for each in migrations)
-    sound = are_slots_sound and not (outages or has_durable_problem or has_stuck_migration)
+    sound = are_slots_sound and not (
+        outages or has_durable_problem or has_stuck_migration or facts.hidden_key_problems
+    )
     if not (sound or printer.errors):
         printer.fail("Not every slot is closed, and has all its keys on one owner.")
     printer.document(
@@ -126,27 +128,27 @@ async def _read_facts(cluster: Cluster, with_key_counts: bool) -> _Facts:
     return _Facts(
         states=states,
         key_counts=await count_everywhere(cluster, range(SLOT_COUNT)) if with_key_counts else None,
-        hidden_key_warnings=await _hidden_key_warnings(cluster) if with_key_counts else [],
+        hidden_key_problems=await _hidden_key_problems(cluster) if with_key_counts else [],
         migrations=await running_migrations(cluster),
         settings=await compare(cluster.view.nodes, links),
     )
 
 
-async def _hidden_key_warnings(cluster: Cluster) -> list[str]:
+async def _hidden_key_problems(cluster: Cluster) -> list[str]:
     """Name the primaries with keys that they do not list. Only `shoal fix` may open slots to find them."""
-    warnings: list[str] = []
+    problems: list[str] = []
     for node in cluster.view.primaries:
         try:
             hidden = await count_hidden_keys(cluster.connection(node.id), node)
         except ReplyError as refusal:
-            warnings.append(str(refusal))
+            problems.append(str(refusal))
             continue
         if hidden.keys and not hidden.is_migrating:
-            warnings.append(
+            problems.append(
                 f"{node.address} has {count(hidden.keys, 'key')} in slots that it does not serve. "
                 f"See shoal fix {cluster.seed} --search-multiple-owners --dry-run"
             )
-    return warnings
+    return problems
 
 
 def _describe(finding: Finding) -> Json:

@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-import sys
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from functools import partial
 
-from shoal.cli.console.output import Json, Printer, confirm, text_of
+from shoal.cli.console.output import Json, Printer, confirm, refuse_unless_forced, text_of
 from shoal.cli.console.wording import count
 from shoal.cli.diagnosis import briefs
 from shoal.cli.diagnosis.reachability import forced_repair, may_advise
@@ -69,6 +68,7 @@ async def run_fix(
     discard_strays: bool = False,
     dry_run: bool,
     yes: bool,
+    force: bool,
 ) -> None:
     """Give every slot one agreed owner that holds all its keys. Succeeds if all shards then serve.
 
@@ -87,7 +87,9 @@ async def run_fix(
                 return
             await lost_nodes.apply_recovery(cluster, recovery)
         await _wait_until_stable(cluster, printer, options)
-        diagnose = partial(_diagnose, cluster, first_view, printer, search_multiple_owners, discard_strays)
+        diagnose = partial(
+            _diagnose, cluster, first_view, printer, search_multiple_owners, discard_strays, force=force
+        )
         repairs = await diagnose()
         mistaken = mistaken_views(cluster.view)
         if repairs and lost_nodes.absent_owners(cluster.view) and not with_unreachable:
@@ -97,11 +99,15 @@ async def run_fix(
         repairs = [repair for repair in repairs if not recovered >> repair.slot & 1]
         await lost_nodes.refuse_to_drop_keys(cluster, repairs)
         _show_plan(cluster.view, repairs, mistaken, printer)
-        warning = await _warn_of_strays(cluster, repairs, printer, search_multiple_owners)
+        await _check_strays(cluster, repairs, printer, search_multiple_owners, dry_run=dry_run, force=force)
+        if with_unreachable and (given_up := sum(bool(each.claim or each.lost) for each in repairs)):
+            loss = f"Any keys that only absent nodes have in {count(given_up, 'slot')} are lost."
+            printer.loss(loss, is_accepted=True)
         if dry_run or not (repairs or mistaken):
             await _report_without_repair(cluster, repairs, printer, has_recovered=recovers)
             return
-        if _must_ask(repairs) and not confirm(printer, "Fix these problems as planned?", assume_yes=yes):
+        needs_consent = any(repair.needs_consent for repair in repairs)
+        if needs_consent and not confirm(printer, "Fix these problems as planned?", assume_yes=yes):
             printer.document(_document(cluster.view, check_slots(cluster.view), repairs, 0))
             return
         left = repairs
@@ -115,15 +121,13 @@ async def run_fix(
                 agreed = await _reach_agreement(cluster)
                 left = await diagnose()
                 is_done = not (left or failures)
-                if is_done or _needs_new_consent(left, yes=yes) or cluster.view.unreachable:
+                if is_done or cluster.view.unreachable or _needs_new_consent(repairs, left, yes=yes):
                     break
                 await lost_nodes.refuse_to_drop_keys(cluster, left)
         finally:
             _report_conflicts(conflicts, printer)
-        if warning:
-            printer.warning(warning)  # the plan's warnings have been cleared, but this one still applies
         await _report_kept_strays(cluster, left, printer)
-        await lost_nodes.warn_of_kept_copies(cluster, repairs, printer)
+        await lost_nodes.report_kept_copies(cluster, repairs, printer, is_accepted=force or with_unreachable)
         _report_left_open(cluster.view, [] if with_unreachable else left, printer)
         outages = await _check_service(cluster, printer, has_acted=True)
         health = check_slots(cluster.view)
@@ -191,50 +195,54 @@ async def _wait_until_stable(cluster: Cluster, printer: Printer, options: Migrat
     await lost_nodes.require_down(cluster)
 
 
-def _must_ask(repairs: Sequence[Repair]) -> bool:
-    """Whether the plan needs a confirmation. Scripts get stray keys back without one, as from redis-cli."""
-    has_strays = any(repair.stray_holders for repair in repairs)
-    return any(repair.needs_consent for repair in repairs) or (has_strays and sys.stdin.isatty())
-
-
-def _needs_new_consent(repairs: Sequence[Repair], *, yes: bool) -> bool:
+def _needs_new_consent(planned: Sequence[Repair], left: Sequence[Repair], *, yes: bool) -> bool:
     """Whether another round would go beyond the plan that was shown.
 
     Even --yes covers no further deletion: current keys that a round has failed to move look like stray ones.
     """
-    if any(repair.discards for repair in repairs):
+    shown = {repair.slot for repair in planned}
+    if any(repair.discards or (repair.stray_holders and repair.slot not in shown) for repair in left):
         return True
-    return not yes and any(repair.needs_consent for repair in repairs)
+    return not yes and any(repair.needs_consent for repair in left)
 
 
 async def _report_kept_strays(cluster: Cluster, left: Sequence[Repair], printer: Printer) -> None:
     """Name the keys outside their owner that a repair with --erase-stray-keys has left alone."""
     if names := await name_strays(cluster, [repair for repair in left if repair.discards]):
-        printer.warning(
+        printer.error(
             f"These keys are still outside their slot's owner, and may be the only copies: {names}. "
             "To keep them, run this again without --erase-stray-keys."
         )
 
 
-async def _warn_of_strays(
-    cluster: Cluster, repairs: Sequence[Repair], printer: Printer, search_multiple_owners: bool
-) -> str:
-    """Say what the plan does with stray keys. Returns the warning, or an empty string if there are none."""
+async def _check_strays(
+    cluster: Cluster,
+    repairs: Sequence[Repair],
+    printer: Printer,
+    search_multiple_owners: bool,
+    *,
+    dry_run: bool,
+    force: bool,
+) -> None:
+    """Refuse a plan that brings back stray keys, unless forced. Name those that it deletes on request."""
     names = await name_strays(cluster, repairs)
     if not names:
-        return ""
+        return
     if any(repair.discards for repair in repairs):
-        warning = f"This repair deletes stray keys, which may be the only copies: {names}"
-        printer.warning(warning)
-        return warning
-    warning = f"This repair brings back stray keys, which may be outdated or deleted by now: {names}"
-    printer.warning(warning)
+        printer.loss(
+            f"This repair deletes stray keys, which may be the only copies: {names}", is_accepted=True
+        )
+        return
+    loss = f"This repair brings back stray keys, which may be outdated or deleted by now: {names}"
     search = " --search-multiple-owners" if search_multiple_owners else ""
-    printer.warning(
-        "Clients have been using their slots without them, but they may be the only copies. "
-        f"To delete them instead: shoal fix {cluster.seed}{search} --erase-stray-keys"
+    remedy = (
+        "Clients have been using their slots without them. Unless they are the only copies, "
+        f"delete them with `shoal fix {cluster.seed}{search} --erase-stray-keys`."
     )
-    return warning
+    if dry_run and not force:  # it goes on, to report the whole plan
+        printer.error(f"{loss}. {remedy} To bring them back, add --force.")
+    else:
+        refuse_unless_forced(printer, [loss], remedy, force=force)
 
 
 async def _plan_recovery(cluster: Cluster, printer: Printer) -> lost_nodes.Recovery:
@@ -246,6 +254,8 @@ async def _plan_recovery(cluster: Cluster, printer: Printer) -> lost_nodes.Recov
         printer.step("Plan for the absent nodes:")
     for sentence in recovery.sentences:
         printer.line(sentence)
+    if recovery.sentences:
+        printer.loss("Any writes that only the absent nodes have are lost.", is_accepted=True)
     return recovery
 
 
@@ -255,13 +265,15 @@ async def _diagnose(
     printer: Printer,
     search_multiple_owners: bool,
     discard_strays: bool,
+    *,
+    force: bool,
 ) -> list[Repair]:
     """Report the problems and plan the repairs."""
     view = cluster.view
     reset_seed.refuse_if_nodes_vanished(first_view, view)
     suspects = suspect_slots(view)
     searched = range(SLOT_COUNT) if search_multiple_owners else suspects
-    held = await count_with_hidden_keys(cluster, searched, printer)
+    held = await count_with_hidden_keys(cluster, searched, printer, force=force)
     counts = {slot: held.get(slot, {}) for slot in (*suspects, *held)}
     if not printer.is_brief:
         print_summary(view, printer)
@@ -406,8 +418,7 @@ async def _repair(
     done = repairer.slots_repaired
     keys = repairer.keys_moved
     if repairs:
-        show = printer.warning if repairer.failures else printer.ok
-        show(f"Repaired {done} of {count(len(repairs), 'slot')}, moved {count(keys, 'key')}.")
+        printer.result(f"Repaired {done} of {count(len(repairs), 'slot')}, moved {count(keys, 'key')}.")
     if repairer.keys_discarded:
         printer.line(f"Deleted {count(repairer.keys_discarded, 'stray key')}.")
     return repairer.keys_moved, list(repairer.failures.values())

@@ -72,7 +72,7 @@ async def replace_lost_nodes(
                 if not any(entry.id[:8] in text for entry in members.lost.values()):
                     printer.warning(text)
             (node_directory(directory, port) / REPLACES_FILE).unlink()
-            printer.warning(f"Node {port} had lost its files. A new node has taken its place.")
+            printer.line(f"Node {port} had lost its files. A new node has taken its place.")
     if new_primaries:
         printer.warning(f"A new shard has no slots yet. Run: {_scale_command(local)}")
 
@@ -130,15 +130,20 @@ def _missing_bytes(replica: NodeReport, local: LocalCluster) -> int:
 async def _promote_replicas(cluster: Cluster, lost: Mapping[int, NodeEntry], printer: Printer) -> None:
     """Let the newest replica of each lost primary take over, and wait until the others follow it."""
     port_of = {entry.id: port for port, entry in lost.items()}
+    states = await read_states(cluster)
     recovery = await plan_recovery(cluster)
     successors = [node for node in recovery.successors if node.entry.primary_id in port_of]
     forgotten = [node_id for node_id in recovery.forgotten if node_id in port_of]
     await apply_recovery(cluster, Recovery(successors, forgotten))
     for node in successors:
         former = port_of[node.entry.primary_id or ""]
-        printer.warning(
-            f"Node {node.address.port} takes over from {former}. Any write that it missed is lost."
-        )
+        takeover = f"Node {node.address.port} takes over from {former}."
+        if (
+            node.may_have_keys and states[node.id].get("slave_repl_offset", "0") == "0"
+        ):  # see `_missing_bytes`
+            printer.error(f"{takeover} After its crash, nothing shows whether it had missed writes.")
+        else:
+            printer.line(takeover)
 
     async def follow_successors() -> bool:
         return not any(node.entry.primary_id in port_of for node in (await cluster.load()).replicas)

@@ -145,9 +145,10 @@ async def _run_rounds(settings: Settings, seeds: range, logs: str | None, printe
         printer.step(f"All {len(rounds)} rounds, with {totals['faults']} faults")
         print_counts(totals, availability, printer)
     if totals["lost"]:
-        printer.warning(f"Lost {totals['lost']:,} of {totals['acknowledged_writes']:,} acknowledged writes.")
+        lost = f"Lost {totals['lost']:,} of {totals['acknowledged_writes']:,} acknowledged writes."
+        printer.loss(lost, is_accepted=not failed)  # otherwise the mode under test allows it
     if undone := totals[Anomaly.UNDONE_POP] + totals[Anomaly.UNDONE_DELETION]:
-        printer.warning(f"{undone:,} acknowledged pops or deletions were undone.")
+        printer.loss(f"{undone:,} acknowledged pops or deletions were undone.", is_accepted=not failed)
     if failed:
         printer.error(f"The test failed. To repeat the faults, use --seed {' or '.join(failed)}.")
     else:

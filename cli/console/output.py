@@ -119,11 +119,11 @@ class Printer:
 
     def loss(self, text: str, *, is_accepted: bool) -> None:
         """Report missing, stale, revived or evicted data. It is an error unless an option has accepted it."""
-        if is_accepted:
+        if not is_accepted:
+            self.error(text)
+        elif text not in self.accepted_losses:
             self.accepted_losses.append(text)
             self.line(f"[ACCEPTED] {text}", _YELLOW)
-        else:
-            self.error(text)
 
     def repeat_problems(self, step: Printer) -> None:
         """Print the new warnings, losses and errors of a step whose own report is hidden."""

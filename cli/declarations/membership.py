@@ -100,6 +100,7 @@ class AddNode(Command):
         parser.add_argument(
             "--own-settings", action="store_true", help="do not give it the cluster's users and directives"
         )
+        add_force(parser, "add it even if users, directives or functions cannot be copied")
         add_option(parser, "yes", action="store_true", help=argparse.SUPPRESS)
 
     def bind(self, options: Namespace, credentials: Credentials, printer: Printer) -> Work:

@@ -154,6 +154,7 @@ class Fix(Command):
         )
         parser.add_argument("--dry-run", action="store_true", help="show the plan, change nothing")
         add_option(parser, "yes", action="store_true", help="do not ask")
+        add_force(parser, "bring back stray keys, even though clients may have changed or deleted them since")
         add_transfer_options(parser)
         parser.add_argument(
             "--key-by-key", action="store_true", help="move keys even to a node whose replica is out of sync"

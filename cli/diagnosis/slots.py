@@ -115,7 +115,7 @@ def stray_keys(poll: ClusterPoll) -> Iterator[Finding]:
             f"{member} has stale keys in {slot_names(condition.slots)}, which it does not own.",
             ["No client can read them, but they use memory, and block an atomic migration back to this node"],
             "List them with CLUSTER GETKEYSINSLOT. If they are the only copies, move them to their owners "
-            f"with shoal fix {poll.topology.seed} --search-multiple-owners.",
+            f"with shoal fix {poll.topology.seed} --search-multiple-owners --force.",
             [member.id],
             condition.slots,
             is_warning=True,

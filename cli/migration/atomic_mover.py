@@ -109,8 +109,8 @@ class AtomicMover:
         try:
             occupied = await _occupied_slots(target, slots)
         except ReplyError as refusal:
-            self._progress.warn(f"Cannot check for stray keys that this move would delete. {refusal}")
-            return
+            problem = f"Cannot check for stray keys that an atomic move would delete. {refusal}"
+            raise RefusedError(problem, ErrorCode.DENIED) from None
         if not occupied:
             return
         problem = f"{self._where}: the target has keys in slot {min(occupied)}"

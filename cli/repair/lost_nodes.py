@@ -170,16 +170,19 @@ def _is_harmless_refusal(error: ReplyError) -> bool:
     return KnownError.UNKNOWN_NODE.matches(error) or KnownError.IS_OWN_PRIMARY.matches(error)
 
 
-async def warn_of_kept_copies(cluster: Cluster, repairs: Sequence[Repair], printer: Printer) -> None:
+async def report_kept_copies(
+    cluster: Cluster, repairs: Sequence[Repair], printer: Printer, *, is_accepted: bool
+) -> None:
     """If the repairs have started slots empty, name the nodes with a kept copy, which may have their keys."""
     if not any(repair.is_unused for repair in repairs):
         return
     info = await _read_info(cluster)
     for node in cluster.view.nodes:
         if info[node.id].get("rdb_kept_copies", "0") != "0":
-            printer.warning(
+            printer.loss(
                 f"{node.address} has a kept copy, which may have keys of those slots. "
-                f"See shoal why cluster {cluster.seed}"
+                f"See shoal why cluster {cluster.seed}",
+                is_accepted=is_accepted,
             )
 
 

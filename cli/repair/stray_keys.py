@@ -21,7 +21,9 @@ _NAME_BYTES = 100
 _BATCH_KEYS = 500
 
 
-async def count_with_hidden_keys(cluster: Cluster, slots: Sequence[int], printer: Printer) -> KeyCounts:
+async def count_with_hidden_keys(
+    cluster: Cluster, slots: Sequence[int], printer: Printer, *, force: bool
+) -> KeyCounts:
     """Count the keys of these slots on all primaries, including those that a plain count omits.
 
     These are the keys that Redis hides, and those in Valkey's databases above 0.
@@ -36,7 +38,7 @@ async def count_with_hidden_keys(cluster: Cluster, slots: Sequence[int], printer
             omitted = await count_in_other_databases(link, slots)
             omitted.update(await count_in_hidden_slots(link, node, slots))
         except ReplyError as refusal:
-            printer.warning(str(refusal))
+            printer.loss(str(refusal), is_accepted=force)
             continue
         for slot, keys in omitted.items():
             holders = counts.setdefault(slot, {})

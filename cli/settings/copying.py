@@ -1,7 +1,6 @@
 """Gives a new node the functions, directives and users of a member, before it joins.
 
-A directive or user that the node refuses is a warning, because the tool's user may lack CONFIG or ACL.
-A refused function library is an error.
+What cannot be copied is collected, so that the caller can refuse the node or accept it as it is.
 """
 
 from __future__ import annotations
@@ -56,6 +55,8 @@ class Copier:
     """Whether an operator has configured the node. Then only what has its default changes."""
     changed: set[str] = field(default_factory=set)
     """Has "directives" and "users", if any were copied."""
+    omissions: list[str] = field(default_factory=list)
+    """A sentence for each thing that the node needs for its keys, and has not got."""
 
     async def copy_functions(self, member: Client) -> None:
         """Load the model's function libraries on the new node.
@@ -69,8 +70,8 @@ class Copier:
             await self._restore_functions(member)
         for name in self.model.broken_libraries:
             self.printer.warning(
-                f"The function library {text_of(name)} was not copied, because it has failed to load on "
-                f"{self.model.address}. Replace or delete it there."
+                f"The function library {text_of(name)} has failed to load on {self.model.address}, so it "
+                "cannot run on any node. Replace or delete it there."
             )
         for name, code in (self.model.functions or {}).items():
             if code == (self.own.functions or {}).get(name):
@@ -85,7 +86,7 @@ class Copier:
             self.printer.line(f"   function library {text_of(name)}: loaded")
 
     async def _restore_functions(self, member: Client) -> None:
-        """Copy all function libraries with FUNCTION DUMP and RESTORE, or warn."""
+        """Copy all function libraries with FUNCTION DUMP and RESTORE."""
         (dump,) = await member.call_many([("FUNCTION", "DUMP")])
         if isinstance(dump, bytes):
             (reply,) = await self.link.call_many([("FUNCTION", "RESTORE", dump)])
@@ -93,7 +94,7 @@ class Copier:
                 raise self._not_taken(reply)
             self.printer.line("   function libraries: restored")
         else:
-            self._warn_not_copied("functions", f"{member.address} refuses FUNCTION DUMP ({reason_of(dump)})")
+            self._note_not_copied("functions", f"{member.address} refuses FUNCTION DUMP ({reason_of(dump)})")
 
     def _not_taken(self, refusal: ReplyError) -> ReplyError:
         """Return the error for libraries that the new node has refused, with a remedy."""
@@ -105,7 +106,7 @@ class Copier:
         own = self.own.directives
         wanted = self.model.directives
         if own is None or wanted is None:
-            self._warn_unread("directives")
+            self._note_unread("directives")
             return
         names = [name for name in _differing(own, wanted) if not (is_witness and is_about_data(name))]
         chosen = {name for name in names if self.keeps_choices and not is_default(name, own[name])}
@@ -134,7 +135,7 @@ class Copier:
         own = self.own.users
         wanted = self.model.users
         if own is None or wanted is None:
-            self._warn_unread("users")
+            self._note_unread("users")
             return
         current = _user_name(login)
         kept = []
@@ -170,20 +171,21 @@ class Copier:
         return commands
 
     async def _change(self, kind: str, subject: str, commands: Sequence[Command]) -> bool:
-        """Send the commands of one change, and warn if the last of them fails. Returns whether it worked."""
+        """Send the commands of one change, and note if the last of them fails. Returns whether it worked."""
         *_, reply = await self.link.call_many(commands)
         if not isinstance(reply, ReplyError):
             self.changed.add(kind)
             return True
         reason = reason_of(reply) if kind == "users" or may_show(subject) else reply.code
-        self.printer.warning(
-            f"{self.own.address} did not take the {subject} of {self.model.address} ({reason}). "
-            "Configure it yourself before it gets keys."
-        )
+        problem = f"{self.own.address} did not take the {subject} of {self.model.address} ({reason})."
+        if kind == "users" or is_about_data(subject) or not may_show(subject):
+            self.omissions.append(problem)
+        else:
+            self.printer.warning(f"{problem} Configure it yourself.")
         return False
 
     async def _wait_for_aof(self) -> None:
-        """Wait for the node's first AOF rewrite, or warn.
+        """Wait for the node's first AOF rewrite.
 
         Until its first rewrite has ended, a new AOF protects nothing.
         """
@@ -191,17 +193,17 @@ class Copier:
         while True:
             state = await read_info(self.link, "persistence")
             if state.get("aof_last_bgrewrite_status") == "err" or trio.current_time() > deadline:
-                self.printer.warning(f"{self.own.address} has not written its AOF yet; see its log.")
+                self.omissions.append(f"{self.own.address} has not written its AOF yet; see its log.")
                 return
             if "1" not in (state.get("aof_rewrite_in_progress"), state.get("aof_rewrite_scheduled")):
                 return
             await trio.sleep(POLL_SECONDS)
 
-    def _warn_unread(self, kind: str) -> None:
-        self._warn_not_copied(kind, self.model.refusals.get(kind) or self.own.refusals[kind])
+    def _note_unread(self, kind: str) -> None:
+        self._note_not_copied(kind, self.model.refusals.get(kind) or self.own.refusals[kind])
 
-    def _warn_not_copied(self, kind: str, reason: str) -> None:
-        self.printer.warning(f"No {kind} were copied, because {reason}. Give {self.own.address} the same.")
+    def _note_not_copied(self, kind: str, reason: str) -> None:
+        self.omissions.append(f"No {kind} were copied, because {reason}.")
 
     def _warn_kept(self, subjects: Sequence[str], command: str) -> None:
         if subjects:

@@ -59,8 +59,8 @@ async def copy_settings(
     only_functions: bool,
     local_ids: Collection[str],
     is_resumed: bool,
-) -> None:
-    """Make `node` like its `primary`, or else like most primaries.
+) -> list[str]:
+    """Make `node` like its `primary`, or else like most primaries. Returns what could not be copied.
 
     If the tool has started it, `local_ids` names the members that the tool runs too. Nobody has configured
     such a node, so it becomes an exact copy. With `is_resumed`, it saves even if nothing changes now.
@@ -79,7 +79,7 @@ async def copy_settings(
     if primary is None and node.is_primary:  # a replica gets them by replication
         await copier.copy_functions(links[source.id])
     if only_functions:
-        return
+        return copier.omissions
     await copier.copy_directives(is_witness=node.is_witness)
     catalog = await read_catalog([new.link, links[source.id]], [own, model])
     await copier.copy_users(catalog, new.login, cluster.credentials)
@@ -88,7 +88,7 @@ async def copy_settings(
     if is_resumed:
         copier.changed |= {"directives", "users"}
     if not copier.changed:
-        return
+        return copier.omissions
     problems = await save_settings(new.link, own, copier.changed, is_own=bool(local_ids))
     lost = "the copied settings"
     if own.value(SHARING) == b"yes":
@@ -97,6 +97,7 @@ async def copy_settings(
         printer.warning(f"{own.address} loses {lost} when it restarts: {problem}.")
     if not problems and (local := [link for node_id, link in links.items() if node_id in local_ids]):
         await _save_members(local, copier.changed, printer)
+    return copier.omissions
 
 
 async def _save_members(links: Sequence[Client], changed: Collection[str], printer: Printer) -> None:

@@ -11,7 +11,7 @@ import pytest
 from shoal.node.persistence.functions_payload import dump_functions
 from shoal.node.persistence.rdb_format import FUNCTION2
 from shoal.node.persistence.rdb_primitives import encode_string
-from tests.cli.conftest import SHOAL_SERVER, Nodes, ask, client, eventually, shoal
+from tests.cli.conftest import SHOAL_SERVER, Nodes, ask, client, eventually, nodes_text, shoal
 from tests.cli.node_settings import ADMIN, APP, AS_ADMIN, LIBRARY, only_shoal, subjects, succeeds
 from tests.support.peers import REDIS7_SERVER, needs
 
@@ -36,7 +36,10 @@ def test_an_open_node_gets_the_logins_functions_and_directives_of_a_locked_clust
     ask(seed, "ACL SETUSER", "app", *APP)
     ask(seed, "ACL SETUSER", "admin", *ADMIN)
     ask(seed, "ACL SETUSER", "default", "reset")
-    said = succeeds("add-node", new, seed, *AS_ADMIN)
+    refused = shoal("add-node", new, seed, *AS_ADMIN)
+    assert (refused.status, "No users were copied" in refused.err) == (1, True)
+    assert len(nodes_text(new).splitlines()) == 1
+    said = succeeds("add-node", new, seed, *AS_ADMIN, "--force")
     assert "appendonly: no -> yes" in said and "user default: replaced" in said
     assert "it has no configuration file" in said
     login = {"username": "admin", "password": "hush-admin"}
@@ -76,11 +79,14 @@ def test_a_new_primary_does_not_begin_to_need_replicas(nodes):
     assert ask(new, "CONFIG GET", "min-replicas-to-write") == {"min-replicas-to-write": "0"}
 
 
-def test_a_user_without_config_and_acl_gets_warnings(nodes):
+def test_a_user_without_config_and_acl_adds_a_node_only_with_force(nodes):
     seed, (new,) = one_shard(nodes), nodes.start(1)
     for address in (seed, new):
         ask(address, "ACL SETUSER", "admin", *ADMIN, "-config", "-acl")
-    said = succeeds("add-node", new, seed, *AS_ADMIN)
+    refused = shoal("add-node", new, seed, *AS_ADMIN)
+    assert (refused.status, "No users were copied" in refused.err) == (1, True)
+    assert len(nodes_text(new).splitlines()) == 1
+    said = succeeds("add-node", new, seed, *AS_ADMIN, "--force")
     assert "No directives were copied" in said and "No users were copied" in said
     assert "Not all users were compared" in succeeds("check", seed, "--strict", *AS_ADMIN)
     assert "WARNING" not in succeeds("check", seed, *AS_ADMIN)
@@ -94,7 +100,7 @@ def test_functions_reach_a_new_primary_by_any_means_that_the_user_has(nodes):
     for new, lacking in zip(newcomers, cases, strict=True):
         for address in (seed, *newcomers):
             ask(address, "ACL SETUSER", "admin", *ADMIN, *lacking.split())
-        is_told = "No functions were copied" in succeeds("add-node", new, seed, *AS_ADMIN)
+        is_told = "No functions were copied" in succeeds("add-node", new, seed, *AS_ADMIN, "--force")
         assert (is_told, len(ask(new, "FUNCTION LIST"))) == (
             (True, 0) if lacking == cases[-1] else (False, 1)
         )
@@ -139,7 +145,7 @@ def test_a_restore_names_a_library_that_loses_a_clash_in_its_snapshot(nodes, tmp
 @only_shoal
 def test_a_library_that_has_failed_to_load_does_not_keep_a_new_primary_out(nodes):
     seed, (new,) = shard_with_a_broken_and_a_working_library(nodes), nodes.start(1)
-    assert "The function library broken was not copied" in succeeds("add-node", new, seed)
+    assert "The function library broken has failed to load" in succeeds("add-node", new, seed)
     assert [len(ask(address, "FUNCTION LIST")) for address in (seed, new)] == [2, 1]
 
 

@@ -172,7 +172,7 @@ def test_check_and_fix_match_redis_cli(twins: tuple[Twin, Twin], situation: Situ
         assert verdicts(found, ours) == verdicts(expected, theirs)
         assert found.status == expected.status
     expected = redis_cli("fix", theirs, *situation.options)
-    done = shoal("fix", ours.addresses[0], "--yes", *situation.options)
+    done = shoal("fix", ours.addresses[0], "--yes", "--force", *situation.options)
     result, reference = ours.state(), theirs.state()
     assert result.all_keys == before, "no key is lost"
     if situation.redis_cli_leaves_keys:

@@ -161,7 +161,7 @@ class PlannedOperation:
             )
 
     async def _fix(self) -> None:
-        await self._run_tool("fix", self._seed(), "--yes")
+        await self._run_tool("fix", self._seed(), "--yes", "--force")
 
     async def _add_node(self) -> None:
         """Add a spare, as a replica in the step's shard or as a primary without slots."""

@@ -100,7 +100,8 @@ class Operator:
         for _ in range(_REPAIR_ATTEMPTS):
             await self._members.settle()
             with suppress(RefusedError):
-                await run_tool(self._testbed.directory, ["fix", self._members.running[0].announced, "--yes"])
+                seed = self._members.running[0].announced
+                await run_tool(self._testbed.directory, ["fix", seed, "--yes", "--force"])
             with trio.move_on_after(_ATTEMPT_SECONDS):
                 await wait_for_recovery(self._testbed)
                 break

@@ -70,12 +70,13 @@ def test_check_counts_stray_keys_without_opening_slots(cluster: list[str]) -> No
     ask(holder, "ACL SETUSER", "default", "-cluster|setslot")
     checked = shoal("check", owner, "--search-multiple-owners")
     assert f"{holder} has {len(KEYS[::2])} keys in slots that it does not serve" in checked.out
+    assert checked.status == 1
 
 
 def test_stray_keys_are_brought_back(cluster: list[str]) -> None:
     owner, holder = cluster[:2]
     leave_stray_keys(owner, holder)
-    assert shoal("fix", owner, "--search-multiple-owners", "--yes").status == 0
+    assert shoal("fix", owner, "--search-multiple-owners", "--force").status == 0
     assert ask(holder, "DBSIZE") == 0
     assert read(owner, KEYS)
 
@@ -118,11 +119,11 @@ def log_in_without(cluster: list[str], *commands: str) -> tuple[str, ...]:
 
 
 @pytest.mark.parametrize("command", ["multi", "exec", "cluster|setslot"])
-def test_a_search_warns_if_the_user_may_neither_count_nor_open(cluster: list[str], command: str) -> None:
+def test_a_search_fails_if_the_user_may_neither_count_nor_open(cluster: list[str], command: str) -> None:
     fill(cluster[0], KEYS)
     login = log_in_without(cluster, "@scripting", command)
     searched = shoal("fix", cluster[0], "--search-multiple-owners", "--dry-run", *login)
-    assert searched.status == 0, searched
+    assert searched.status == 1, searched
     assert f"{cluster[0]} does not say whether it has keys outside its slots" in searched.out
     assert not any(map(calls_of_setslot, cluster))
 
@@ -183,7 +184,7 @@ def test_an_atomic_move_onto_stray_keys_is_refused(cluster: list[str]) -> None:
     refused = shoal("reshard", owner, "--to", holder, "--ranges", "0-9", "--yes")
     assert refused.status == 1
     assert "the target has keys in slot 0; run shoal fix" in refused.out + refused.err
-    assert shoal("fix", owner, "--search-multiple-owners", "--yes").status == 0
+    assert shoal("fix", owner, "--search-multiple-owners", "--force").status == 0
     assert read(owner, KEYS)
 
 
@@ -199,7 +200,7 @@ def test_stray_keys_are_found_while_their_holder_deletes_a_migrated_slot(cluster
     owner, holder, third = cluster
     leave_stray_keys(owner, holder)
     start_endless_trim(holder, third)
-    assert shoal("fix", owner, "--search-multiple-owners", "--yes").status == 0
+    assert shoal("fix", owner, "--search-multiple-owners", "--force").status == 0
     assert read(owner, KEYS)
     assert "does not serve" not in shoal("check", owner, "--search-multiple-owners").out
 

@@ -68,7 +68,9 @@ def fix(world: World) -> None:
     world.counts["runs of shoal fix"] += 1
     world.note("shoal fix starts")
     try:
-        status, report = run_tool(world, "fix", "--yes", "--timeout", world.options.node_timeout_ms)
+        status, report = run_tool(
+            world, "fix", "--yes", "--force", "--timeout", world.options.node_timeout_ms
+        )
         world.note(f"shoal fix exits with {status}: {report['repairs']} {report['errors']}")
     except CliError as error:
         world.note(f"shoal fix fails: {error}")

@@ -98,9 +98,9 @@ def test_stray_keys_reach_their_owner():
     cluster.run(2000)
     finding, _ = diagnosed(cluster, "stray-keys")
     (problem,) = run_tool(cluster, "check", "--search-multiple-owners")[1]["problems"]
-    assert problem["command"] in finding["advice"]
     assert cluster.ask(cluster.target, "CLUSTER", "GETKEYSINSLOT", 0, 9) == [move.KEY]
-    assert run_line(cluster, problem["command"]) == 0
+    assert f"{problem['command']} --force" in finding["advice"]
+    assert run_line(cluster, f"{problem['command']} --force") == 0
     assert_cured(cluster, move.KEY, "value")
 
 

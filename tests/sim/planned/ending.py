@@ -141,8 +141,8 @@ class Ending:
     def _fix(self) -> None:
         primaries = self._cluster.primaries
         if needs_fix(primaries):
-            self._cluster.record("shoal fix --yes")
-            self._terminal.shoal(primaries[0], "fix", "--yes")
+            self._cluster.record("shoal fix --yes --force")
+            self._terminal.shoal(primaries[0], "fix", "--yes", "--force")
         elif not disagreements(self._cluster.members) and not any(node.view.handoffs for node in primaries):
             self._mark_stray_keys(primaries)
 

@@ -27,7 +27,7 @@ def break_and_fix(seed: int) -> None:
         cluster.network.cut(hosts, hosts, BUS_PORT)
     breakage.apply()
     cluster.network.heal()
-    status, report = run_tool(cluster, "fix", "--search-multiple-owners", "--yes")
+    status, report = run_tool(cluster, "fix", "--search-multiple-owners", "--yes", "--force")
     assert status == 0, report["errors"] + report["warnings"]
     cluster.run(1200)  # every node pings every other, which must not undo the repair
     assert cluster.is_settled()

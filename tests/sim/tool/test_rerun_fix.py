@@ -30,7 +30,7 @@ def stray_keys(moved=1):
     cluster = interrupted_move(moved).cluster
     for node in cluster.nodes:
         cluster.ask(node, "CLUSTER", "SETSLOT", 0, "STABLE")
-    return Invocation(cluster, "fix", ["--yes", "--search-multiple-owners"])
+    return Invocation(cluster, "fix", ["--yes", "--force", "--search-multiple-owners"])
 
 
 def abandoned_move(moved=2):

@@ -6,6 +6,7 @@ import io
 
 import pytest
 
+from shoal.cli.errors import CliError
 from tests.sim.migration.move import KEY, Move
 from tests.sim.nodes.tool import run_tool
 
@@ -20,11 +21,14 @@ def reassigned() -> Move:
     return move
 
 
-def test_a_repair_names_the_keys_that_it_brings_back(reassigned):
-    assert "--erase-stray-keys" in run_tool(reassigned, "fix", "--dry-run")[1]["warnings"][-1]
-    status, report = run_tool(reassigned, "fix", "--yes")
-    (warning,) = report["warnings"]
-    assert status == 0 and "outdated" in warning and KEY in warning
+def test_a_repair_brings_them_back_only_with_force(reassigned):
+    assert "--erase-stray-keys" in run_tool(reassigned, "fix", "--dry-run")[1]["errors"][-1]
+    with pytest.raises(CliError, match="brings back stray keys"):
+        run_tool(reassigned, "fix", "--yes")
+    assert reassigned.ask(reassigned.source, "DBSIZE") == 1
+    status, report = run_tool(reassigned, "fix", "--force")
+    (loss,) = report["accepted_losses"]
+    assert status == 0 and "outdated" in loss and KEY in loss
     assert reassigned.ask(reassigned.owner_of(0), "GET", KEY) == "value"
 
 
@@ -42,7 +46,7 @@ def test_the_keys_of_an_interrupted_move_are_not_stray():
     move = Move()
     move.send_keys(KEY)
     status, report = run_tool(move, *DISCARD, "--yes")
-    assert (status, report["warnings"]) == (0, [])
+    assert (status, report["accepted_losses"]) == (0, [])
     assert move.ask(move.target, "GET", KEY) == "value"
 
 
@@ -55,4 +59,4 @@ def test_keys_that_the_repair_fails_to_move_are_not_discarded_in_its_next_round(
     status, report = run_tool(move, *DISCARD, "--yes")
     assert move.ask(move.source, "DBSIZE") + move.ask(move.target, "DBSIZE") == 2
     assert status == 1
-    assert "without --erase-stray-keys" in report["warnings"][-1]
+    assert "without --erase-stray-keys" in report["errors"][-1]
