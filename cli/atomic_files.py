@@ -11,7 +11,6 @@ from pathlib import Path
 from typing import BinaryIO
 
 PRIVATE_FILE = 0o600
-PRIVATE_FOLDER = 0o700
 _CANNOT_SYNC_FOLDERS = frozenset({errno.EINVAL, errno.EBADF, errno.ENOTSUP, errno.EACCES})
 
 

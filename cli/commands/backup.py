@@ -9,7 +9,7 @@ from pathlib import Path
 
 import trio
 
-from shoal.cli.atomic_files import PRIVATE_FILE, PRIVATE_FOLDER, sync_folder
+from shoal.cli.atomic_files import PRIVATE_FILE, sync_folder
 from shoal.cli.backup_files import (
     NODES_FILE,
     PENDING_NODES_FILE,
@@ -25,6 +25,7 @@ from shoal.cli.console.output import Json, Printer
 from shoal.cli.console.wording import count
 from shoal.cli.errors import CliError, ReplyError, UnavailableError
 from shoal.cli.json_files import write_json
+from shoal.cli.local.state import PRIVATE
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Credentials
 from shoal.cli.network.snapshot_download import save_snapshot
@@ -129,7 +130,7 @@ def _warn_of_outdated(directory: Path, names: Collection[str], printer: Printer)
 
 def _make_folder(directory: Path) -> None:
     try:
-        directory.mkdir(PRIVATE_FOLDER, parents=True, exist_ok=True)
+        directory.mkdir(PRIVATE, parents=True, exist_ok=True)
     except OSError as problem:
         raise CliError(
             f"cannot make the folder {directory} ({problem.strerror}); name another one"

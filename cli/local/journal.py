@@ -20,11 +20,11 @@ from typing import Any, TypeVar
 
 import trio
 
-from shoal.cli.atomic_files import PRIVATE_FILE, PRIVATE_FOLDER
+from shoal.cli.atomic_files import PRIVATE_FILE
 from shoal.cli.console.terminal import print_stderr
 from shoal.cli.errors import CliError
 from shoal.cli.json_files import read_json, write_json
-from shoal.cli.local.state import default_root
+from shoal.cli.local.state import PRIVATE, default_root
 
 Decision = TypeVar("Decision")
 
@@ -57,7 +57,7 @@ class Journal:
     def save(self, decision: object) -> None:
         """Save a decision as JSON. If that fails, as in a read-only container, the command goes on."""
         try:
-            _folder().mkdir(PRIVATE_FOLDER, parents=True, exist_ok=True)
+            _folder().mkdir(PRIVATE, parents=True, exist_ok=True)
             write_json(_folder() / self._name, {"request": self._request, "decision": decision}, PRIVATE_FILE)
         except (CliError, OSError):
             print_stderr(
