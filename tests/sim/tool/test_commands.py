@@ -60,7 +60,7 @@ def test_fix_does_not_take_a_refused_count_for_no_keys(forbidden):
         with pytest.raises(CliError, match="NOPERM"):
             run_tool(cluster, "fix", "--yes")
         cluster.ask(holder, "ACL", "SETUSER", "default", "+@all")
-    assert run_tool(cluster, "fix", "--yes")[0] == 0
+    assert run_tool(cluster, "fix", "--force")[0] == 0
     assert cluster.ask(cluster.owner_of(0), "GET", key) == "only copy"
 
 
@@ -188,6 +188,6 @@ def test_fix_keeps_both_values_after_redis_cli_ran_into_a_network_cut(moved):
     assert "IOERR" in str(move.ask_all(other, [("MIGRATE", *owner.address, hidden, 0, 100)]))
     assert move.ask(owner, "SETNX", hidden, "new")
     move.network.heal()
-    status, report = run_tool(move, "fix", "--yes")
+    status, report = run_tool(move, "fix", "--force")
     (conflict,) = report["conflicts"]
     assert (status, move.ask(owner, "MGET", hidden, conflict["saved_as"])) == (0, ["new", "old"])

@@ -37,15 +37,15 @@ def abandoned_move(moved=2):
     """Only the target has kept its mark. It has most keys, and so gets the slot."""
     invocation = interrupted_move(moved)
     invocation.cluster.ask(invocation.cluster.nodes[0], "CLUSTER", "SETSLOT", 0, "STABLE")
-    return invocation
+    return Invocation(invocation.cluster, "fix", ["--yes", "--force"])
 
 
 def unowned_slots():
-    """One has keys on both nodes, and the others are empty."""
+    """One has keys on both nodes, and the others are empty. After an interruption, some look stray."""
     invocation = interrupted_move()
     for node in invocation.cluster.nodes:
         invocation.cluster.ask(node, "CLUSTER", "DELSLOTS", 0, 1, 2, 16382, 16383)
-    return invocation
+    return Invocation(invocation.cluster, "fix", ["--yes", "--force"])
 
 
 def lost_voters():
