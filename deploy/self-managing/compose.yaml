@@ -16,7 +16,7 @@ x-node: &node
     --cluster-enabled yes --cluster-node-timeout 5000 --shutdown-on-sigterm failover
     --cluster-seeds node:6379 --cluster-layout 3 1 --cluster-shared-state yes
     --cluster-plain-port 6380 --cluster-whole-databases yes --cluster-databases 16
-    --cluster-plain-split-transactions yes --cluster-require-full-coverage no
+    --cluster-require-full-coverage no
     --cluster-secret ${SHOAL_SECRET:?put a random SHOAL_SECRET into .env beside this file}
     --requirepass '${SHOAL_PASSWORD:-''}' --masterauth '${SHOAL_PASSWORD:-''}'
     --emulate '${SHOAL_EMULATE:-''}'

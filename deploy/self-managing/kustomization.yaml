@@ -17,7 +17,6 @@ patches:
       - {op: add, path: /spec/template/spec/containers/0/args/-, value: --cluster-shared-state yes}
       - {op: add, path: /spec/template/spec/containers/0/args/-, value: --cluster-whole-databases yes}
       - {op: add, path: /spec/template/spec/containers/0/args/-, value: --cluster-databases 16}
-      - {op: add, path: /spec/template/spec/containers/0/args/-, value: --cluster-plain-split-transactions yes}
       - {op: add, path: /spec/template/spec/containers/0/args/-, value: --cluster-require-full-coverage no}
       - {op: add, path: /spec/template/spec/containers/0/args/-, value: --cluster-plain-port 6380}
       - {op: add, path: /spec/template/spec/containers/0/ports/-, value: {name: plain, containerPort: 6380}}
