@@ -6,9 +6,9 @@
 # Clients on this machine connect to 127.0.0.1:7000, and clients in containers to node-0:7000.
 # Optional settings, in .env beside this file:
 #
-#     SHOAL_PASSWORD=a-long-secret
+#     SHOAL_PASSWORD=a-long-secret  also protects the cluster bus
 #     SHOAL_PORT_PREFIX=710         publishes ports 7100 to 7105
-#     SHOAL_HOST=192.0.2.7          publishes them on this address of the machine (not 0.0.0.0)
+#     SHOAL_HOST=192.0.2.7          publishes them on this address of the machine (not 0.0.0.0); needs a password
 #     COMPOSE_PROFILES=extra        starts two empty nodes, for a fourth shard
 #     COMPOSE_PROFILES=dashboard    serves the dashboard on 127.0.0.1:8379
 #     COMPOSE_PROJECT_NAME=other    makes a separate cluster, with its own volumes
@@ -133,16 +133,27 @@ services:
     volumes: ["tool:/data"]
     stop_signal: SIGKILL
 
-  # Applications depend on this service (condition: service_healthy). It can also run `shoal` commands,
-  # and keeps their backups and journals in its volume.
+  # Backups go into the folder shoal-backups beside this file, because `down --volumes` deletes every volume.
+  # The engine creates that folder for root, so this gives it to the image's user, where the mount allows that.
+  backups:
+    <<: *image
+    user: "0"
+    entrypoint: [sh, -c, "chown 10001:10001 /data && chmod 700 /data || true"]
+    command: []
+    volumes: ["./shoal-backups:/data:z"]
+    network_mode: none
+    healthcheck: {disable: true}
+
+  # Applications depend on this service (condition: service_healthy). It can also run `shoal` commands.
   cluster:
     <<: *image
     entrypoint: [sleep, infinity]
     command: []
-    environment: &target {<<: *tool, SHOAL_TARGET: "node-0:7000,node-1:7001,node-2:7002"}
-    volumes: ["tool:/data"]
+    environment: {<<: *tool, SHOAL_TARGET: &seeds "node-0:7000,node-1:7001,node-2:7002", XDG_STATE_HOME: /tool/.state}
+    volumes: ["tool:/tool", "./shoal-backups:/data:z"]
     stop_signal: SIGKILL
     depends_on:
+      backups: {condition: service_completed_successfully}
       create: {condition: service_completed_successfully}
     healthcheck:
       <<: *health
@@ -155,7 +166,7 @@ services:
     profiles: [dashboard]
     entrypoint: [shoal, dashboard, --host, 0.0.0.0]
     command: []
-    environment: *target
+    environment: {<<: *tool, SHOAL_TARGET: *seeds}
     ports: ["127.0.0.1:8379:8379"]
     volumes: ["tool:/data:ro"]
     cap_drop: [ALL]

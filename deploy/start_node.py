@@ -8,6 +8,9 @@ would override a new `--requirepass`. So the options go into the file. An option
 if it was added, changed or removed since the last start. The lines of an included file count as options.
 
 If the options turn the AOF on, it begins with the data of the snapshot.
+
+In a cluster, `--requirepass` also yields the `cluster-secret`, unless the options have one.
+A node that sends its clients to an address other than loopback does not start without a password.
 """
 
 from __future__ import annotations
@@ -20,7 +23,7 @@ import sys
 import time
 from collections.abc import Iterable
 from dataclasses import replace
-from hashlib import sha256
+from hashlib import pbkdf2_hmac, sha256
 from io import BytesIO
 from pathlib import Path
 from shutil import copyfileobj
@@ -39,6 +42,8 @@ LAST_OPTION = "# Option of the last start: "
 """CONFIG REWRITE keeps comments, so the file and this record of its options always change together."""
 UNUSED_USER = "# Unused while there is an aclfile: "
 """The server does not start with users in both places."""
+SECRET_ROUNDS = 200_000
+"""A recorded handshake on the bus allows guesses at the password offline, so each must be slow."""
 
 
 def main(arguments: list[str]) -> None:
@@ -66,6 +71,9 @@ def prepare(folder: Path, arguments: list[str]) -> Path:
     config = load_config(command_line, RealFiles(), os.environ.get("SHOAL_DEFAULTS", ""))
     options: list[str] = []
     collect_options(command_line.directives, folder, options)
+    require_password_if_published(options)
+    if config.cluster_enabled and config.requirepass and "cluster-secret" not in by_setting(options):
+        options.append(f"cluster-secret {secret_for(config.requirepass)}")
     file = folder / CONFIG_FILE
     old_lines = read_text(file).removesuffix("\n").split("\n") if file.exists() else []
     new_lines = apply_options(old_lines, options)
@@ -90,6 +98,25 @@ def collect_options(text: str, folder: Path, options: list[str]) -> None:
                 collect_options(read_text(start / path), folder, options)
         elif name and not name.startswith("#"):
             options.append(line.strip(" \t\r"))
+
+
+def require_password_if_published(options: list[str]) -> None:
+    """Exit if other machines could use the node without a login.
+
+    A container cannot see where its ports are published. But it must announce that address to its clients.
+    """
+    host = value_of("cluster-announce-client-ipv4", options)
+    has_login = any(value_of(name, options) for name in ("requirepass", "aclfile"))
+    if host and not host.startswith("127.") and not (has_login or "user default" in by_setting(options)):
+        sys.exit(
+            f"This node would be published on {host} without a password."
+            " Set SHOAL_PASSWORD in .env, or remove SHOAL_HOST."
+        )
+
+
+def secret_for(password: str) -> str:
+    """Derive the secret of the bus. Every release must derive the same, or its nodes could not join."""
+    return pbkdf2_hmac("sha256", os.fsencode(password), b"shoal cluster-secret", SECRET_ROUNDS).hex()
 
 
 def apply_options(lines: list[str], options: list[str]) -> list[str]:

@@ -42,7 +42,21 @@ services:
     deploy:
       replicas: ${SHOAL_NODES:-6}
     entrypoint: [shoal-in-free-folder]
-    volumes: ["data:/data"]
+    volumes: ["data:/data", "./shoal-backups:/backups:z"]
+    depends_on:
+      backups: {condition: service_completed_successfully}
+
+  # Backups go into the folder shoal-backups beside this file, because `down --volumes` deletes every volume.
+  # The engine creates that folder for root, so this gives it to the image's user, where the mount allows that.
+  backups:
+    image: shoal
+    pull_policy: never
+    user: "0"
+    entrypoint: [sh, -c, "chown 10001:10001 /data && chmod 700 /data || true"]
+    command: []
+    volumes: ["./shoal-backups:/data:z"]
+    network_mode: none
+    healthcheck: {disable: true}
 
   # The containers of one service cannot share a published port, so one more node has it. As a witness, it
   # never gets data.

@@ -70,15 +70,27 @@ services:
     volumes: ["tool:/data"]
     stop_signal: SIGKILL
 
+  # Backups go into the folder shoal-backups beside this file, because `down --volumes` deletes every volume.
+  # The engine creates that folder for root, so this gives it to the image's user, where the mount allows that.
+  backups:
+    <<: *image
+    user: "0"
+    entrypoint: [sh, -c, "chown 10001:10001 /data && chmod 700 /data || true"]
+    command: []
+    volumes: ["./shoal-backups:/data:z"]
+    network_mode: none
+    healthcheck: {disable: true}
+
   # Applications depend on this service (condition: service_healthy). It can also run `shoal` commands.
   shard:
     <<: *image
     entrypoint: [sleep, infinity]
     command: []
-    environment: {SHOAL_TARGET: "node-0:6379,node-1:6379,node-2:6379", XDG_STATE_HOME: /data/.state}
-    volumes: ["tool:/data"]
+    environment: {SHOAL_TARGET: "node-0:6379,node-1:6379,node-2:6379", XDG_STATE_HOME: /tool/.state}
+    volumes: ["tool:/tool", "./shoal-backups:/data:z"]
     stop_signal: SIGKILL
     depends_on:
+      backups: {condition: service_completed_successfully}
       create: {condition: service_completed_successfully}
     healthcheck:
       <<: *health

@@ -118,7 +118,8 @@ def test_the_cluster_is_made_of_all_nodes_once_they_have_started(services: dict[
 
 def test_the_last_service_to_start_is_healthy_when_the_cluster_serves(services: dict[str, Any]) -> None:
     last = services["cluster"]
-    assert last["depends_on"] == {"create": {"condition": "service_completed_successfully"}}
+    completed = {"condition": "service_completed_successfully"}
+    assert last["depends_on"] == {"backups": completed, "create": completed}
     assert last["healthcheck"]["test"] == ["CMD", "shoal-health", "--every", "10", "--cluster", *ADDRESSES]
 
 
@@ -153,6 +154,21 @@ def test_journals_are_kept_in_a_named_volume(name: str) -> None:
         volume, folder, *_ = service["volumes"][0].split(":")
         assert volume in compose["volumes"]
         assert service["environment"]["XDG_STATE_HOME"].startswith(f"{folder}/")
+
+
+@pytest.mark.parametrize(
+    ("name", "service"),
+    [
+        ("compose.yaml", "cluster"),
+        ("self-managing/compose.yaml", "node"),
+        ("single-shard/compose.yaml", "shard"),
+    ],
+)
+def test_backups_have_a_folder_that_is_no_volume(name: str, service: str) -> None:
+    services = yaml.safe_load((DEPLOY / name).read_text())["services"]
+    assert "backups" in services[service]["depends_on"]
+    for each in (service, "backups"):
+        assert services[each]["volumes"][-1].startswith("./shoal-backups:")
 
 
 def test_the_dashboard_is_published_only_on_loopback(services: dict[str, Any]) -> None:

@@ -58,6 +58,28 @@ def test_the_latest_change_wins(before, saved, now, expected):
     assert apply_options(lines, now) == lines
 
 
+def test_the_password_of_a_cluster_yields_its_secret_unless_one_is_given(tmp_path):
+    def secrets(*options: str) -> list[str]:
+        lines = prepare(tmp_path, ["--cluster-enabled", "yes", *options]).read_text().splitlines()
+        return [line.split()[1].strip('"') for line in lines if line.startswith("cluster-secret")]
+
+    assert secrets("--requirepass", "a") == [
+        "ecec07bce181e3e27985b35b382ff66963d6e3fac921c2802de592c73a2dc969"
+    ]
+    assert secrets("--requirepass", "b") not in ([], secrets("--requirepass", "a"))
+    assert secrets("--requirepass", "a", "--cluster-secret", "sixteen-characters") == ["sixteen-characters"]
+    assert secrets("--requirepass", "") == []
+
+
+@pytest.mark.parametrize("host", ["0.0.0.0", "192.0.2.7"])
+def test_a_node_is_published_beyond_loopback_only_with_a_password(tmp_path, host):
+    with pytest.raises(SystemExit, match="Set SHOAL_PASSWORD"):
+        prepare(tmp_path, ["--cluster-announce-client-ipv4", host, "--requirepass", ""])
+    assert not any(tmp_path.iterdir())
+    prepare(tmp_path, ["--cluster-announce-client-ipv4", host, "--requirepass", "secret"])
+    prepare(tmp_path, ["--cluster-announce-client-ipv4", "127.0.0.1", "--requirepass", ""])
+
+
 @pytest.mark.processes
 def test_a_new_password_replaces_the_saved_one_and_other_users_stay(tmp_path):
     with started(tmp_path) as client:

@@ -158,6 +158,7 @@ class GuideTrial:
         self._terminal.type("shoal check --strict")
         self._terminal.type("REDISCLI_AUTH= shoal cli -p 7100 PING", "(error) NOAUTH ...")
         self._terminal.type("docker compose exec node-6 shoal check")
+        self._terminal.type("shoal cli -p 7106 CONFIG GET cluster-secret | grep -E '[0-9a-f]{64}'")
 
     def _check_all_addresses(self) -> None:
         """redis-py works from a container in another network, and from the host."""
@@ -179,7 +180,8 @@ class GuideTrial:
         self._terminal.type(f"{UP} --no-recreate")
 
     def _check_removal(self) -> None:
-        assert len(list((self._terminal.folder / "monday").glob("*.rdb"))) == 3
+        for backup in ("monday", "shoal-backups/monday"):
+            assert len(list((self._terminal.folder / backup).glob("*.rdb"))) == 3
         assert run("docker", "ps", "--all", "--quiet") == ""
         assert "shoal_" not in run("docker", "volume", "ls", "--quiet")
 
@@ -204,6 +206,7 @@ def self_managing(terminal: Terminal) -> None:
 
     terminal.use_compose_file(DEPLOY / "self-managing/compose.yaml")
     terminal.follow(DEPLOY / "self-managing/README.md", {"Connect": read_from_host})
+    assert list(terminal.folder.glob("shoal-backups/monday/*.rdb"))
 
 
 def single_shard(terminal: Terminal) -> None:
@@ -231,7 +234,7 @@ def _import_with_journal(terminal: Terminal, tool: str) -> None:
     terminal.type(f"{source} SET imported yes", "OK")
     terminal.type(f"{tool} import --from source:6379 --copy")
     terminal.type(f"{tool} cli GET imported", '"yes"')
-    terminal.type("docker compose exec shard find /data/.state/shoal-imports -type f | grep .")
+    terminal.type("docker compose exec shard find /tool/.state/shoal-imports -type f | grep .")
 
 
 def failed_start(terminal: Terminal) -> None:
@@ -240,6 +243,9 @@ def failed_start(terminal: Terminal) -> None:
     Once the cause is gone, it succeeds, also without a removed node, and right after an outage.
     """
     terminal.use_compose_file(DEPLOY / "compose.yaml")
+    run("ip", "address", "replace", LAN_ADDRESS, "dev", "lo")
+    terminal.type(f"! SHOAL_HOST={LAN_ADDRESS} docker compose up --detach --wait node-3")
+    terminal.type("docker compose logs node-3", "... without a password. Set SHOAL_PASSWORD ...")
     terminal.type("docker compose up --detach node-3")
     wait_until(lambda: ask(7003, "CONFIG", "SET", "requirepass", "other"), "node-3 has a password")
     terminal.type(f"! {UP} --no-recreate 2>&1", """... service "create" didn't complete successfully ...""")
@@ -287,13 +293,19 @@ def upgrade(terminal: Terminal) -> None:
     """The volumes and the .env files of earlier releases' Compose clusters come up whole."""
     for commit in RELEASES.values():
         build_release(commit, terminal.folder / commit)
-    run("ip", "address", "add", LAN_ADDRESS, "dev", "lo")
-    _upgrade_cluster(terminal, "0.6.0", "SHOAL_HOST=0.0.0.0")
+    run("ip", "address", "replace", LAN_ADDRESS, "dev", "lo")
+    _upgrade_cluster(terminal, "0.6.0", "SHOAL_HOST=0.0.0.0 SHOAL_PASSWORD=secret", password="secret")
     _upgrade_cluster(
         terminal, "0.5.0", "SHOAL_PASSWORD=secret SHOAL_PORT_PREFIX=710", port=7100, password="secret"
     )
     _upgrade_cluster(terminal, "0.4.0", "SHOAL_ENDPOINT=unknown-endpoint")
-    _upgrade_cluster(terminal, "0.4.0", f"SHOAL_HOST={LAN_ADDRESS}", host=LAN_ADDRESS)
+    _upgrade_cluster(
+        terminal,
+        "0.4.0",
+        f"SHOAL_HOST={LAN_ADDRESS} SHOAL_PASSWORD=secret",
+        host=LAN_ADDRESS,
+        password="secret",
+    )
 
 
 def _start_release(terminal: Terminal, version: str, file: str, settings: str) -> None:
@@ -314,7 +326,7 @@ def _upgrade_cluster(
 ) -> None:
     keys = [f"key:{number}" for number in range(300)]
     _start_release(terminal, version, "compose.yaml", settings)
-    with connect(host, port, password) as client:
+    with connect(host, port, "" if version == "0.4.0" else password) as client:  # its file has no password
         assert client.info("server")["shoal_version"] == version
         client.mset_nonatomic({key: key for key in keys})
     _restart_upgraded(terminal, "compose.yaml")
