@@ -205,9 +205,9 @@ def was_aof_off(old: Storage | None, new: Storage) -> bool:
 
 
 def resolve_unknown_snapshot(storage: Storage, *, is_first_start: bool, is_durable: bool) -> None:
-    """Adopt or keep a snapshot of a run that the AOF does not know, such as one with the Compose file of 0.5.
+    """Adopt or keep a snapshot of a run that the AOF does not know, such as one without this program.
 
-    That file has no AOF, and such a run leaves no other trace. The contents tell whether the AOF was on: it
+    With the AOF off, such a run leaves no other trace. The contents tell whether the AOF was on: it
     then has the snapshot's replication ID. They cannot order two unrelated runs, so only there the times
     decide. Times can mislead, so the file that loses is kept under another name.
     """

@@ -36,7 +36,7 @@ from shoal.support.processes import ProcessIdentity
 def require_restartable(cluster: LocalCluster) -> None:
     """Raise CliError unless the program with which `shoal up` started the nodes is known and exists."""
     if not cluster.program:
-        raise CliError("Shoal 0.1 started this cluster; run shoal down and shoal up once")
+        raise CliError("the program of this cluster is not recorded; run shoal down and shoal up once")
     if shutil.which(cluster.program[0]) is None:
         raise CliError(
             f"the program of this {cluster.kind}, {cluster.program[0]}, is gone, so no node can start; "

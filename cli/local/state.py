@@ -46,7 +46,7 @@ class LocalCluster:
     formed: bool = False
     processes: tuple[ProcessIdentity, ...] = field(default=())
     program: tuple[str, ...] = ()
-    """The command of the last `shoal up`, for `shoal restart`. Version 0.1.0 did not record it."""
+    """The command of the last `shoal up`, for `shoal restart`. The oldest folders lack it."""
     directives: tuple[str, ...] = ()
     run_id: str = ""
     """Identifies the last `shoal up`."""

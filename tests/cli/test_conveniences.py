@@ -92,7 +92,7 @@ def test_single_nodes_of_a_local_cluster_fail_and_return(foreground: subprocess.
         name: record[name] for name in ("host", "ports", "primaries", "replicas", "formed", "processes")
     }
     (directory / "cluster.json").write_text(json.dumps(released | {"tls": True}))
-    assert "Shoal 0.1 started" in shoal("restart", first).err
+    assert "is not recorded" in shoal("restart", first).err
     (directory / "notes.txt").touch()
     assert shoal("down", "--delete", "--port", first).status == 0
     assert [path.name for path in directory.iterdir()] == ["notes.txt"]
