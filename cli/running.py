@@ -17,6 +17,12 @@ from shoal.cli.declarations.command import Declaration
 from shoal.cli.errors import CliError, ConnectionLostError, OutputError
 from shoal.cli.shell.options import cluster_command, split_arguments
 
+_OF_REDIS_CLI = frozenset({
+    "add-node", "backup", "call", "check", "cli", "create", "del-node", "fix", "import", "info", "rebalance",
+    "reshard", "set-timeout",
+})  # fmt: skip
+"""The commands that redis-cli has too. Only these keep its words in a pipe."""
+
 
 def run(arguments: Sequence[str]) -> int:
     """Run one command and return its exit status."""
@@ -28,6 +34,7 @@ def run(arguments: Sequence[str]) -> int:
     declaration: Declaration = options.declaration
     as_redis_cli = arguments[0] == "cli"  # with --cluster
     printer = Printer(as_json=getattr(options, "json", False), as_redis_cli=as_redis_cli, passwords=passwords)
+    printer.mimics_redis_cli &= declaration.name in _OF_REDIS_CLI
     try:
         return declaration.run(options, printer) or printer.exit_status
     except (CliError, OSError, BaseExceptionGroup) as problem:

@@ -117,7 +117,7 @@ async def run_status(directory: Path, credentials: Credentials, printer: Printer
     if shown := url_of(directory, cluster, for_terminal=printer.is_terminal):
         printer.line(f"URL: {shown}")
     reasons = printer.errors
-    if printer.is_terminal and not (cluster.alive or cluster.standalone or run_folder()):
+    if not (cluster.alive or cluster.standalone or run_folder()):
         reasons = ["The cluster is stopped. Start it with:", f"shoal up --dir {shlex.quote(str(directory))}"]
     for reason in reasons:
         printer.line(reason)
@@ -219,13 +219,12 @@ async def _show_cluster(
         lambda address: _query(address, ids[address], processes.get(address, NO_PROCESS), credentials),
     )
     pids = {address: process.pid for address, process in processes.items() if process.is_alive()}
-    if printer.is_terminal and not printer.as_json:
-        for index, address in enumerate(ids):
-            if address in processes and address not in pids and _is_refused(answers[index]):
-                advice = f"start it with shoal restart {address.port}"
-                if address.port in members.lost:
-                    advice = "its files are gone, see shoal why"
-                answers[index] = NoStatus("down", f"{address} is not running; {advice}")
+    for index, address in enumerate(ids):
+        if address in processes and address not in pids and _is_refused(answers[index]):
+            advice = f"start it with shoal restart {address.port}"
+            if address.port in members.lost:
+                advice = "its files are gone, see shoal why"
+            answers[index] = NoStatus("down", f"{address} is not running; {advice}")
     pairs = list(zip(ids, answers, strict=True))
     rows = _rows(pairs, printer)
     described: list[Json] = []

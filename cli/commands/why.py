@@ -32,8 +32,8 @@ from shoal.cli.topology.names import NodeNames
 from shoal.cli.topology.views import Topology
 from shoal.cluster.slot_sets import ranges_of
 
-_EVENTS_SHOWN = 8
-_EVENTS_ON_A_TERMINAL = 3
+_EVENTS_IN_JSON = 8
+_EVENTS_SHOWN = 3
 _MAX_ROUNDS = MIN_ROUNDS + 2
 
 
@@ -67,10 +67,10 @@ async def run_why(
     events = [
         each for each in observer.timeline.events if subject.appears_in(each.note) and not is_detail(each)
     ]
-    rows = [describe_event(event, poll) for event in events[-_EVENTS_SHOWN:]]
+    rows = [describe_event(event, poll) for event in events[-_EVENTS_IN_JSON:]]
     needs_login = credentials.password is not None or credentials.tls is not None
     # A person wants the worst problem first. A mere warning follows the answer about a node, slot or key.
-    has_findings_first = printer.is_brief and bool(problems or (cautions and subject.kind == "cluster"))
+    has_findings_first = bool(problems or (cautions and subject.kind == "cluster"))
     if not has_findings_first:
         _print_facts(subject, poll.topology, printer)
     _print_findings([*problems, *cautions], action, poll.topology, printer, is_first=has_findings_first)
@@ -84,10 +84,8 @@ async def run_why(
         printer.ok(f"No problem affects this {whole if subject.kind == 'cluster' else subject.kind}.")
     if len(problems) < sum(not finding.is_warning for finding in findings):
         printer.warning(f"The {whole} has other problems: shoal why cluster {seed}")
-    if not printer.is_brief:
-        _print_events(rows, printer)
-    elif relevant:
-        _print_events(rows[-_EVENTS_ON_A_TERMINAL:], printer)
+    if relevant:
+        _print_events(rows[-_EVENTS_SHOWN:], printer)
     printer.document(
         {
             "subject": subject.kind,
@@ -118,7 +116,7 @@ def _with_local_causes(
 
 def _print_facts(subject: Subject, view: Topology, printer: Printer) -> None:
     for fact in subject.facts:
-        if not (printer.is_brief and fact in subject.details):
+        if fact not in subject.details:
             printer.line(with_names(fact, view, printer))
     for note in subject.notes:
         printer.line(note)
@@ -137,12 +135,11 @@ def _print_findings(
 ) -> None:
     """Print each cause with its advice, and then one line for each symptom.
 
-    On a terminal, a warning also gets only one line while there is a problem to solve.
+    A warning also gets only one line while there is a problem to solve.
     Of the commands that can lose data, only that of `action` is shown, and after all other advice.
     """
     causes = [each for each in findings if not each.is_symptom] or findings
-    if printer.is_brief:
-        causes = [each for each in causes if not each.is_warning] or causes
+    causes = [each for each in causes if not each.is_warning] or causes
     for finding in causes:
         if not (is_first and finding is causes[0]):
             printer.line()
@@ -168,8 +165,8 @@ def _print_findings(
 
 
 def _print_command(command: str, printer: Printer) -> None:
-    """Print a command line. On a terminal, each command of a chain has its own row."""
-    *earlier, last = command.split(" && ") if printer.is_brief else [command]
+    """Print a command line. Each command of a chain has its own row."""
+    *earlier, last = command.split(" && ")
     for each in earlier:
         printer.line(f"      {each} &&")
     printer.line(f"      {last}")

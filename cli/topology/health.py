@@ -243,7 +243,7 @@ def print_node(view: Topology, node: LiveNode, printer: Printer, indent: str = "
 
 
 def with_names(text: str, view: Topology, printer: Printer) -> str:
-    """Add the nodes' host names to their addresses, on a terminal. They would shift a script's columns."""
+    """Add the nodes' host names to their addresses, except in JSON and in redis-cli's words."""
     return view.with_names(text) if printer.is_brief else text
 
 
@@ -316,10 +316,8 @@ def slots_or_primary(node: LiveNode, nodes: Sequence[LiveNode], printer: Printer
     primary_id = node.entry.primary_id or ""
     if followed := next((other for other in nodes if other.id == primary_id), None):
         return f"of {followed.address}"
-    if printer.is_terminal:
-        listed = (entry for entry in node.view if entry.id == primary_id and entry.is_addressable)
-        return f"of {next((str(entry.address) for entry in listed), primary_id[:8])}"
-    return f"of {node.entry.primary_id}"
+    listed = (entry for entry in node.view if entry.id == primary_id and entry.is_addressable)
+    return f"of {next((str(entry.address) for entry in listed), primary_id[:8])}"
 
 
 def describe_local(node: LiveNode, pid: int | None) -> dict[str, Json]:

@@ -231,7 +231,7 @@ def test_the_command_for_a_dead_shard_restores_the_key_that_only_one_node_has(tm
         assert any(shoal_process("cli", "-c", "-p", seed, "GET", "b").out == "kept\n" for _ in attempts())
 
 
-def test_a_terminal_gets_the_worst_problem_first_and_a_pipe_all_facts(tmp_path):
+def test_a_terminal_and_a_pipe_get_the_worst_problem_first(tmp_path):
     whole = ("--cluster-whole-databases", "yes", "--cluster-databases", "16")
     with running_cluster(tmp_path, 1, 1, *whole, "--cluster-node-timeout", "1000") as (primary, replica):
         replica.kill()
@@ -240,11 +240,11 @@ def test_a_terminal_gets_the_worst_problem_first_and_a_pipe_all_facts(tmp_path):
         status, lines = on_terminal(shoal_command(*arguments))
         piped = shoal(*arguments)
     assert status == piped.status == 1
-    assert lines[0] == f"[ERR] {replica.address} is down: its process is not running."
-    assert [sum("What to do" in line for line in each) for each in (lines, piped.lines)] == [1, 2]
-    assert f"[WARNING] {primary.address} has no working replica." in lines
-    assert piped.lines[0] == "1 of 2 nodes answer." and piped.lines[0] in lines
-    assert "empty databases" in piped.lines[1] and piped.lines[1] not in lines
+    for shown in (lines, piped.lines):
+        assert shown[0] == f"[ERR] {replica.address} is down: its process is not running."
+        assert sum("What to do" in line for line in shown) == 1
+        assert {f"[WARNING] {primary.address} has no working replica.", "1 of 2 nodes answer."} <= set(shown)
+        assert not any("empty databases" in line for line in shown)
 
 
 def test_clock_set_back():

@@ -176,4 +176,5 @@ def test_outside_the_nodes_network_the_tool_shows_and_accepts_their_host_names(p
     assert f"{published} (node-1)" in shoal("top", seed).out
     report = shoal("check", seed).out
     assert "\n   name: node-1\n" in report
-    assert "(node-1)" not in report + shoal("why", "node-1", seed).out
+    assert "(node-1)" not in report
+    assert f"{published} (node-1)" in shoal("why", "node-1", seed).out

@@ -132,7 +132,7 @@ class Week:
         recovered_at = wait_for(is_serving, others)
         if victim != "node-0":  # redis-cli knows no other seed
             self._workload.check_recovery(recovered_at, self._limit)
-        self._type(f"shoal why {victim} || true", f"{HOST}:{port_of(victim)} ...")
+        self._type(f"shoal why {victim} || true", f"... {HOST}:{port_of(victim)} ...")
         self._type("docker compose exec cluster shoal info || true", f"... {victim}: ... keys in ...")
         self._recover(self._random.choice((UP, f"docker compose start {victim}")))
 
