@@ -20,6 +20,7 @@ from shoal.cluster.bus.messages import (
     Publish,
     Update,
 )
+from shoal.cluster.bus.versions import Version
 from shoal.cluster.durable import terms
 from shoal.cluster.effects import DeliverPublish, Level
 from shoal.cluster.events import MessageReceived
@@ -27,7 +28,7 @@ from shoal.cluster.failover import election, manual_failover, volatile_nodes, vo
 from shoal.cluster.health import clean_stops, cluster_state, data_age, leader, older_leaders, records, reports
 from shoal.cluster.layout import discovery, join, statuses
 from shoal.cluster.machine_context import MachineContext
-from shoal.cluster.membership import contact, failure_detection, gossip, links, pings, probes
+from shoal.cluster.membership import contact, failure_detection, gossip, links, pings, probes, unsupported
 from shoal.cluster.replacement import invitations, newcomer, vacancies
 from shoal.cluster.sentinel import requested_failover
 from shoal.cluster.slot_owners import (
@@ -70,6 +71,10 @@ def receive(context: MachineContext, event: MessageReceived) -> None:
     if header is None:
         _receive_light(context, event, link)
         return
+    if header.version is Version.UNNUMBERED:
+        unsupported.refuse(context, header, link, event.peer_ip)
+        return
+    context.view.unsupported.pop(header.sender, None)
     if isinstance(message, Module) and message.module in _OPEN_TO_STRANGERS:
         _on_introduction(context, event, message, header, link)
         return

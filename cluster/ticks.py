@@ -16,7 +16,7 @@ from shoal.cluster.failover import election, manual_failover, replica_migration,
 from shoal.cluster.health import cluster_state, data_age, leader, older_leaders, reports
 from shoal.cluster.layout import controller, desired_states, join, readiness
 from shoal.cluster.machine_context import MachineContext
-from shoal.cluster.membership import failure_detection, forgetting, links, pings, pong_times
+from shoal.cluster.membership import failure_detection, forgetting, links, pings, pong_times, unsupported
 from shoal.cluster.replacement import newcomer, vacancies
 from shoal.cluster.slot_owners import drain_gossip, handoffs
 from shoal.cluster.voters import compaction, fencing, reconfiguration
@@ -95,6 +95,7 @@ class Ticker:
     def _sweep(self, interval_ms: int) -> None:
         """Run the periodic rules that examine every node. The next sweep follows after `interval_ms`."""
         context = self._context
+        unsupported.expire(context)
         leader.review(context)
         older_leaders.advance(context)
         data_age.count(context, context.now_ms - (self._last_sweep_ms or context.now_ms))

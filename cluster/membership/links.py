@@ -34,7 +34,7 @@ def connect_missing(context: Context) -> None:
             continue
         if node.noaddr:
             contact.await_pong(context, node)
-        elif node.bus_port and _may_dial(context, node):
+        elif node.bus_port and node.id not in context.view.unsupported and _may_dial(context, node):
             connect(context, node)
 
 

@@ -33,6 +33,13 @@ class Roster(NamedTuple):
     digest: int
 
 
+class UnsupportedNode(NamedTuple):
+    """A node whose release is too old to share a cluster with this one."""
+
+    address: str
+    heard_ms: int
+
+
 @dataclass(slots=True)
 class Release:
     """A slot that SETSLOT NODE gives away, once its target has had the chance to claim it."""
@@ -104,6 +111,8 @@ class ClusterView(Variables):
     """The latest forgotten nodes, oldest first. An interrupted removal needs their addresses."""
     former_cluster: ClusterView | None = None
     """On a removed node: the cluster to which it redirects clients (see membership/removal.py)."""
+    unsupported: dict[str, UnsupportedNode] = field(default_factory=dict)
+    """By ID: the nodes whose packets we have refused lately (see membership/unsupported.py)."""
     links: dict[int, Link] = field(default_factory=dict)
     """All links in both directions, by ID."""
     messages_sent: Counter[MessageType] = field(default_factory=Counter)

@@ -20,6 +20,7 @@ from shoal.cluster.bus.messages import (
     NodeFlag,
     Ping,
 )
+from shoal.cluster.bus.versions import CURRENT
 from shoal.cluster.machine import ClusterMachine
 from shoal.cluster.settings import ClusterSettings
 from shoal.cluster.state.invariants import check
@@ -175,6 +176,7 @@ class Stage:
             flags=mine.flags,
             cluster_ok=True,
             message_flags=MessageFlag.EXT_DATA | MessageFlag.REPLACE_EARLY,
+            version_number=CURRENT,  # counts only with Shoal's flag
         )
         return header._replace(**changes)  # type: ignore[arg-type]
 

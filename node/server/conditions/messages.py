@@ -128,6 +128,13 @@ def cluster_down(server: ServerParts, cluster: ClusterMode) -> str:
 
 
 @in_cluster
+def unsupported_release(server: ServerParts, cluster: ClusterMode) -> str:
+    """Report the nodes that this one refuses to talk to, because of their release."""
+    addresses = ", ".join(sorted({node.address for node in cluster.view.unsupported.values()}))
+    return f"cannot share a cluster with {addresses}, whose release is older than 0.7" if addresses else ""
+
+
+@in_cluster
 def no_contact(server: ServerParts, cluster: ClusterMode) -> str:
     """Report a restarted node that has not heard from a quorum yet.
 

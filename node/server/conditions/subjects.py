@@ -20,6 +20,13 @@ def awaited_replicas(server: ServerParts) -> list[str]:
     return list(server.cluster.machine.empty_primary_wait.replicas)
 
 
+def unsupported_members(server: ServerParts) -> set[str]:
+    """Return the members whose release is too old for this node."""
+    assert server.cluster is not None
+    view = server.cluster.view
+    return view.unsupported.keys() & view.nodes.keys()
+
+
 def unreachable_acceptors(server: ServerParts) -> frozenset[str]:
     """Return the acceptors of the fencing table that are failing or unknown.
 

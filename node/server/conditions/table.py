@@ -27,6 +27,11 @@ CONDITIONS = (
         "busy-script", Stops.KEYS, "busy with a script", messages.script_remedy,
         when=lambda g: g.is_script_suspended, health=health.in_script)),
 
+    Condition(
+        "unsupported-release", Stops.BACKGROUND, messages.unsupported_release,
+        "The cluster needs a full stop: stop every node that runs an older release, with its data saved,"
+        " and then start them all with this one.",
+        nodes=subjects.unsupported_members),
     Condition("no-cluster-yet", Stops.KEYS, messages.outside, messages.outside_remedy),
     Condition("forgotten", Stops.KEYS, messages.forgotten, messages.forgotten_remedy),
     Condition(

@@ -5,11 +5,10 @@ from itertools import pairwise
 import pytest
 
 from shoal.cluster import exchange
-from shoal.cluster.bus.messages import FailoverAuthAck, MessageFlag, Module, Update
+from shoal.cluster.bus.messages import FailoverAuthAck, MessageFlag, Module
 from shoal.cluster.bus.versions import CURRENT, Version
 from shoal.cluster.bus.wire import decode, encode
 from shoal.cluster.nodes_conf.config_file import format_config, parse_config
-from shoal.cluster.slot_sets import NO_SLOTS
 from shoal.cluster.state.positions import Order, StreamPosition, compare
 from shoal.cluster.state.saved import restore_view, saved_config
 from shoal.cluster.state.shard_records import (
@@ -20,7 +19,7 @@ from shoal.cluster.state.shard_records import (
     parse_records,
 )
 from shoal.node.replication.ancestry import Segment
-from tests.cluster.stage import A, B, C, D, Stage
+from tests.cluster.stage import A, B, D, Stage
 
 OLD_ID, NEW_ID, SHARD = "1" * 40, "2" * 40, "5" * 40
 RECORD = ShardRecord(SHARD, 3, 7, A, StreamPosition(OLD_ID, 100), is_closed=True, is_saved=False)
@@ -115,27 +114,3 @@ def test_what_the_release_has_saved_becomes_a_record(variables, leader, epoch, o
     rewritten = format_config(saved_config(view))
     assert variables.split()[0].encode() not in rewritten
     assert restore_view(parse_config(rewritten), 1).records == view.records
-
-
-def test_a_replica_keeps_the_final_offset_of_such_a_primary_until_that_serves_again():
-    stage = Stage(D)
-    stopped = stage.header(A, message_flags=SHOAL | MessageFlag.STOPPED, replication_offset=90)
-    stage.receive(A, stage.ping(A, message_flags=SHOAL))
-    stage.receive(A, Update(stopped, 0, A, NO_SLOTS), inbound=True)
-    stage.receive(A, stage.ping(A, message_flags=SHOAL))  # from before the stop, on its other link
-    (record,) = stage.view.records.values()
-    assert (record.position.offset, record.is_saved, record.is_closed) == (90, True, False)
-    for link in stage.view.links.values():
-        link.has_announced_stop = False  # as the links to its next process
-    stage.receive(A, stage.ping(A, message_flags=SHOAL))
-    assert not stage.view.records
-
-
-def test_a_restarted_candidate_of_the_release_gets_no_vote():
-    """It relies on checks of its offset, which this release no longer makes."""
-    stage = Stage(B)
-    stage.fails(A, by=C)
-    stage.request(D, 6, SHOAL | MessageFlag.RESTARTED)
-    assert not stage.sent(FailoverAuthAck)
-    stage.request(D, 7, SHOAL | MessageFlag.RECENT)
-    assert stage.sent(FailoverAuthAck)

@@ -11,8 +11,10 @@ from tests.processes.cluster.upgrading import (
     FILES,
     assert_has_the_data,
     check_full_stop,
+    check_upgrade_of_one_replica,
     fill,
     released_cluster,
+    restart,
 )
 from tests.processes.cluster.write_load import DURABLE, connect, writing
 from tests.processes.fleet import has_layout, is_formed, migrate_slots, owner_of, running_fleet
@@ -53,12 +55,6 @@ def wait_for_writes(nodes: Sequence[Node], acknowledged: list[int]) -> None:
     wait_until(all_shards_write, "all shards take writes")
 
 
-def restart(node: Node, command: tuple[str, ...]) -> None:
-    assert node.stop() == 0
-    node.command = command
-    node.start()
-
-
 def test_the_fencing_table_stays_in_force_through_an_upgrade_with_migrations(tmp_path, released):
     with running_fleet(tmp_path, 3, 1, *DURABLE, command=released) as nodes:
         wait_until(lambda: has_layout(nodes, 3), "the nodes form a cluster")
@@ -79,9 +75,17 @@ def test_the_fencing_table_stays_in_force_through_an_upgrade_with_migrations(tmp
             assert client.mget_nonatomic(acknowledged) == [b"%d" % key for key in acknowledged]
 
 
-@pytest.mark.parametrize(("version", "files"), [("0.1-first", "snapshot"), ("0.6", "aof")])
-def test_an_older_cluster_keeps_its_data_through_a_full_stop(tmp_path, version, files):
-    with installed(version, tmp_path) as command, released_cluster(tmp_path, command, *FILES[files]) as nodes:
+def test_the_first_release_keeps_its_data_through_a_full_stop(tmp_path):
+    with (
+        installed("0.1-first", tmp_path) as old,
+        released_cluster(tmp_path, old, *FILES["snapshot"]) as nodes,
+    ):
+        check_full_stop(nodes)
+
+
+def test_a_node_asks_for_a_full_stop_if_the_others_are_too_old_and_no_write_is_lost(tmp_path):
+    with installed("0.6", tmp_path) as old, released_cluster(tmp_path, old, *FILES["aof"]) as nodes:
+        check_upgrade_of_one_replica(nodes)
         check_full_stop(nodes)
 
 

@@ -8,13 +8,13 @@ from pathlib import Path
 
 from shoal import __version__
 from shoal.cluster.slots import key_slot
-from tests.processes.cluster.write_load import connect
+from tests.processes.cluster.write_load import connect, writing
 from tests.processes.fleet import is_formed, owner_of
 from tests.processes.nodes import SHOAL, Node, form_cluster, wait_until
 from tests.sim.released import READS, WRITES
 
 FILES = {"snapshot": ("--save", "3600 1"), "aof": ("--appendonly", "yes")}
-VALUES = {number: b"%d" % number for number in range(300)}
+VALUES = {f"key:{number}": b"%d" % number for number in range(300)}
 SLOT = key_slot(b"{b}")
 """That of the keys in `WRITES`."""
 
@@ -65,10 +65,33 @@ def assert_has_the_data(nodes: Sequence[Node]) -> None:
         assert _owner(nodes).ask(*command) == reply
 
 
+def restart(node: Node, command: tuple[str, ...]) -> None:
+    assert node.stop() == 0
+    node.command = command
+    node.start()
+
+
+def asks_for_a_full_stop(node: Node) -> bool:
+    return "The cluster needs a full stop" in node.ask("INFO", "reasons")
+
+
+def check_upgrade_of_one_replica(nodes: Sequence[Node]) -> None:
+    """Upgrade a replica among nodes that are too old for it. They go on, and it says what is needed."""
+    replica = next(node for node in nodes if node.info()["role"] == "slave")
+    others = [node for node in nodes if node is not replica]
+    with writing(others) as acknowledged:
+        restart(replica, SHOAL)
+        wait_until(lambda: asks_for_a_full_stop(replica), "the replica meets the others")
+        count = len(acknowledged)
+        wait_until(lambda: len(acknowledged) > count + 20, "the writes go on")
+    assert replica.info()["role"] == "slave"
+    with connect(others) as client:
+        assert client.mget_nonatomic(acknowledged) == [b"%d" % key for key in acknowledged]
+
+
 def upgrade_by_a_full_stop(nodes: Sequence[Node]) -> None:
     """Take the steps of the manual: stop the replicas and then the primaries, and start them all."""
-    running = [node for node in nodes if node.process is not None]
-    for node in sorted(running, key=lambda node: node.info()["role"] == "master"):
+    for node in sorted(nodes, key=lambda node: node.info()["role"] == "master"):
         assert node.stop() == 0
     for node in nodes:
         node.command = SHOAL
@@ -83,6 +106,7 @@ def check_full_stop(nodes: Sequence[Node]) -> None:
     fill(nodes)
     upgrade_by_a_full_stop(nodes)
     assert_has_the_data(nodes)
+    assert not any(map(asks_for_a_full_stop, nodes))
     primary = _owner(nodes)
     members = next(each for first, last, *each in primary.ask("CLUSTER", "SLOTS") if first <= SLOT <= last)
     replica = next(node for node in nodes if node.port == members[1][1])

@@ -4,11 +4,13 @@ A scenario yields its cluster and the node, and gets the printed advice. Then it
 """
 
 import re
+from unittest.mock import patch
 
 import pytest
 
 from shoal.cli.errors import CliError
 from shoal.cluster.settings import Layout
+from shoal.cluster.state.context import Context
 from shoal.node.server.conditions.condition import Stops
 from shoal.node.server.conditions.reporting import active_conditions
 from shoal.node.server.conditions.table import CONDITIONS
@@ -126,6 +128,24 @@ def lost_majority():
     cluster.nodes[1].kill()
     yield cluster, node
     cluster.nodes[1].start()
+
+
+@provokes("unsupported-release", advice="needs a full stop")
+def replica_of_an_old_release():
+    cluster = Cluster(0, (1, 0, 0))
+    node, old = cluster.shards[0]
+    old_id, genuine = old.id, Context.header
+
+    def header(context, *arguments, **options):
+        sent = genuine(context, *arguments, **options)
+        return sent._replace(version_number=0) if sent.sender == old_id else sent
+
+    with patch.object(Context, "header", header):
+        cluster.run_until(lambda: node.view.nodes[old_id].fail, "the others take it for failed")
+        assert node.view.nodes[old_id].link is None
+        yield cluster, node
+        old.kill()
+    old.start()
 
 
 @provokes("no-contact", advice="Start the missing nodes")
