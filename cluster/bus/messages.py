@@ -78,7 +78,7 @@ class MessageFlag(_Flags):
     RECENT = 32
     """Shoal's own: the sender's primary link is up. In a request for votes: skip the data age check."""
     TRACKS_DATA_AGE = 64
-    """Shoal's own, in every header since 0.3: the sender is a Shoal node (see versions.py)."""
+    """Shoal's own, in every header: the sender is a Shoal node (see versions.py)."""
     REPLACE_EARLY = 128
     """Shoal's own: if the sender exits as a primary, nothing is gained by waiting for its restart."""
     EXPORTING = 256
@@ -90,7 +90,7 @@ class MessageFlag(_Flags):
     EXPORT_IN_DOUBT = 2048
     """Shoal's own, in pings: replaces EXPORTING while the sender or the receiver may have a successor."""
     PROVES_LINKS = 4096
-    """Shoal's own: the sender proves `cluster-secret` on the client port too."""
+    """Shoal's own: the sender proves `cluster-secret` on the client port too. Only 0.7 reads it."""
     STOPPED = 8192
     """Shoal's own: this primary is exiting, and its files reach the header's offset."""
     RESUMED = 16384
@@ -101,7 +101,6 @@ class MessageFlag(_Flags):
     """Shoal's own, in a FAIL: a candidate repeats this, and its flag may be of any age."""
     VOLATILE = 2097152
     """Shoal's own: the sender has no data files, so it would restart empty (see volatile_nodes.py)."""
-    # Shoal 0.6 also sends 32768, 131072, 262144 and 1048576, which must get no other meaning.
 
 
 class Header(NamedTuple):
@@ -125,7 +124,7 @@ class Header(NamedTuple):
     cluster_ok: bool
     message_flags: MessageFlag = MessageFlag.EXT_DATA
     version_number: int = 0
-    """0 from other servers, and from Shoal 0.6 and earlier."""
+    """0 from other servers, and from unsupported releases."""
 
     @property
     def version(self) -> Version:

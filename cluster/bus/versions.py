@@ -32,11 +32,3 @@ def version_of(number: int, has_shoal_flag: bool) -> Version:
     if not has_shoal_flag:
         return Version.FOREIGN
     return Version(min(max(number, Version.UNNUMBERED), CURRENT))
-
-
-def supports_fencing(notice_shard: str) -> bool:
-    """Whether the sender of a layout notice has a fencing table. Shoal 0.3 has none, and names no shard.
-
-    No header can tell, because 0.3 and 0.4 are both UNNUMBERED.
-    """
-    return bool(notice_shard)

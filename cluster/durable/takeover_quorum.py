@@ -69,7 +69,7 @@ def possible_holders(context: Context, state: TermState) -> frozenset[str]:
     """Return the IDs of all nodes that may hold a confirmed write.
 
     The fencing table may name members that we have yet to meet. Those count only if it is in force or ahead
-    of us, because a primary of Shoal 0.3 does not update it.
+    of us, because a primary does not update it while it is suspended.
     """
     view = context.view
     nodes = shard_nodes.nodes_in_shard(context.view, state)

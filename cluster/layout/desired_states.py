@@ -14,7 +14,6 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from shoal.cluster import exchange
-from shoal.cluster.bus import versions
 from shoal.cluster.bus.messages import Module
 from shoal.cluster.effects import Level
 from shoal.cluster.exchange import QUESTION, REPORT, retry_ms
@@ -39,8 +38,8 @@ class LayoutNotice(NamedTuple):
     receiver: str
     """The ID of the intended receiver. Another node may have its address by now."""
     desired_state: DesiredState
-    shard: str = ""
-    """The sender's shard ID. Only versions that support the fencing table send it."""
+    shard: str
+    """The sender's shard ID."""
 
     def encode(self) -> bytes:
         return f"{self.receiver} {self.desired_state} {self.shard}".encode()
@@ -48,8 +47,8 @@ class LayoutNotice(NamedTuple):
     @classmethod
     def decode(cls, payload: bytes) -> LayoutNotice:
         """Parse a notice, ignoring fields that later versions may add. Raises ValueError."""
-        receiver, desired, *optional = payload.decode("ascii").split()
-        return cls(receiver, parse_desired_state(desired), parse_id(optional[0]) if optional else "")
+        receiver, desired, shard, *_ = payload.decode("ascii").split()
+        return cls(receiver, parse_desired_state(desired), parse_id(shard))
 
 
 # Changing the desired state
@@ -191,9 +190,6 @@ def on_connected(context: LayoutContext, link_id: int) -> None:
 def receive(context: LayoutContext, sender: Node, notice: LayoutNotice, kind: int, link: Link) -> None:
     """Adopt a member's desired state if it is newer, and reply if asked, even without `cluster-layout`."""
     sender.desired_state = notice.desired_state
-    sender.supports_fencing = versions.supports_fencing(notice.shard)
-    if not sender.supports_fencing:
-        sender.fencing_table = None
     if context.view.desired_state is None or notice.desired_state.rank > context.view.desired_state.rank:
         _adopt(context, notice.desired_state)
     if kind in (QUESTION, REJOIN_REQUEST):

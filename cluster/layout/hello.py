@@ -81,7 +81,7 @@ class Hello(NamedTuple):
     def decode(cls, payload: bytes) -> Hello:
         """Parse a hello, ignoring lines that later versions may add. Raises ValueError."""
         lines = payload.decode("ascii").split("\n")
-        phase, desired, layout, zone, is_witness, addresses, promises, proposal, note, *optional = lines
+        phase, desired, layout, zone, is_witness, addresses, promises, proposal, note, dialed, *_ = lines
         if not note.isprintable():
             raise ValueError("a note has control characters")
         return cls(
@@ -94,7 +94,7 @@ class Hello(NamedTuple):
             promises=parse_promises(promises),
             proposal=parse_plan(proposal) if proposal else None,
             note=note[:MAX_NOTE_LENGTH],
-            dialed=tuple(optional[0].split()) if optional else (),
+            dialed=tuple(dialed.split()),
         )
 
 

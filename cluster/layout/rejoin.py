@@ -60,7 +60,7 @@ def on_rejected(context: LayoutContext, sender: Node, shard_id: str) -> None:
     as its replica.
     """
     context.controller.unknown_to[sender.id] = context.now_ms
-    if shard_id and context.myself.is_primary:
+    if context.myself.is_primary:
         sender.shard_id = shard_id
         sender.has_made_up_shard = False
 

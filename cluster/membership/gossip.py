@@ -164,7 +164,7 @@ def _entry(context: Context, node: Node) -> GossipEntry:
 def _extensions_for(context: Context, receiver: Node | None) -> Extensions:
     """Build our extensions, if the receiver has advertised support for them.
 
-    A stranger must get none: all releases take them as proof that we know it (see cluster_state.py).
+    A stranger must get none: a Shoal node takes them as proof that we know it (see cluster_state.py).
     """
     if receiver is None or not receiver.contact.extensions_supported:
         return NO_EXTENSIONS

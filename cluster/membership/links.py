@@ -365,7 +365,7 @@ def warn_of_announced_ip(context: Context) -> None:
 
 
 def warn_of_client_address(context: Context) -> None:
-    """Log each announced client IP that is a wildcard or invalid. Earlier releases accepted both."""
+    """Log each announced client IP that is a wildcard or invalid."""
     address = context.settings.client_address
     for text in sorted({address.ipv4, address.ipv6, context.settings.announce_ip} & {"0.0.0.0", "::"}):
         context.log(

@@ -57,8 +57,8 @@ _POSITIONS = {Persistence.AOF: "durableAof", Persistence.SHUTDOWN: "durableShutd
 _HANDOFFS = "shoal-handoffs/"
 """During an atomic slot migration, its handoffs take the place of this node's own name, after this prefix.
 
-They must change atomically with the slots, and no new field works everywhere: Redis refuses one in a node's
-line, and Shoal 0.1 in the vars line. Every server replaces its own name with the configured one at startup.
+They must change atomically with the slots, and Redis refuses a new field in a node's line.
+Every server replaces its own name with the configured one at startup.
 """
 _TO_NAME = str.maketrans(":,", "_/")
 _FROM_NAME = str.maketrans("_/", ":,")

@@ -27,7 +27,7 @@ from shoal.cluster.state.shards import Shard
 
 REPEAT_MS = 200
 MAX_REASON_BYTES = 400
-NO_ANSWER = "it ignores invitations, as Redis, Valkey and Shoal before 0.3 do"
+NO_ANSWER = "it ignores invitations, as Redis and Valkey do"
 
 
 def advance(context: ReplacementContext) -> None:

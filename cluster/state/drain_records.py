@@ -11,7 +11,7 @@ from shoal.cluster.state.handoff_state import Handoff
 from shoal.cluster.state.markers import parse_id, parse_number
 
 MODULE_ID = int.from_bytes(b"ShoalDrn")
-"""The records travel as a MODULE message, which other servers and earlier releases ignore."""
+"""The records travel as a MODULE message, which other servers ignore."""
 
 ANCESTRY_SYNTAX = re.compile(r"[0-9A-Za-z:,-]*")
 

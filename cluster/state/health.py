@@ -10,7 +10,7 @@ from shoal.cluster.state.markers import Members, parse_members, parse_number
 from shoal.support.lazy_dataclasses import dataclass
 
 MODULE_ID = int.from_bytes(b"ShoalSnt")
-"""Health reports travel as MODULE messages, which other servers and earlier releases ignore."""
+"""Health reports travel as MODULE messages, which other servers ignore."""
 
 
 class Health(IntEnum):
@@ -50,7 +50,6 @@ class MessageKind(IntEnum):
     """To the primary: let the replica in the payload take over."""
     TAKE_OVER = 3
     """To a replica: replace the primary in the payload without catching up, if that loses no write."""
-    # Shoal 0.6 also sends 4 and 5, which must get no other meaning.
     CLAIMS = 6
     """Each line has a primary, its config epoch and its slots (see voters/absent_owners.py)."""
     UNANNOUNCED_CLAIM = 7

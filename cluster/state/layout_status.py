@@ -9,17 +9,6 @@ from shoal.cluster.state.markers import parse_number
 MODULE_ID = int.from_bytes(b"ShoalUpk")
 """A status travels as a MODULE message, which other servers ignore."""
 MAX_TEXT_LENGTH = 300
-_OPTIONAL_LINES = {
-    "attached_replicas": "",
-    "data_bytes": "0",
-    "evicts_above": "0",
-    "consent": "",
-    "awaits_replica": "0",
-    "stalled": "",
-    "awaits_lost_node": "0",
-    "unreachable": "",
-}
-"""Stand in for the lines that earlier releases do not send."""
 
 
 class NodeStatus(NamedTuple):
@@ -80,7 +69,7 @@ class NodeStatus(NamedTuple):
     def decode(cls, payload: bytes) -> NodeStatus:
         """Parse a status, ignoring lines that later versions may add. Raises ValueError."""
         lines = payload.decode().split("\n")
-        text = _OPTIONAL_LINES | dict(zip(cls._fields, lines, strict=False))
+        text = dict(zip(cls._fields, lines, strict=False))
         if len(text) < len(cls._fields) or not all(map(str.isprintable, text.values())):
             raise ValueError("invalid status")
         return cls(

@@ -88,28 +88,26 @@ class VoterStatus(NamedTuple):
     """Whether the sender has `cluster-replicas-vote`."""
     is_witness: bool
     """Whether the sender votes without holding data."""
-    extends_voters: bool = True
-    """Whether the sender's version gives a self-managing cluster five voters. Shoal 0.4 does not."""
     shared_state_digest: str = ""
     """A digest of the shared users, functions and directives that the sender has saved.
 
-    It is empty outside joint consensus, without `cluster-shared-state`, and from Shoal 0.4 or earlier.
+    It is empty outside joint consensus, and without `cluster-shared-state`.
     """
 
     def encode(self) -> bytes:
-        flags = f"{self.has_directive:d} {self.is_witness:d} {self.extends_voters:d}"
+        # Without the last flag, a node of 0.7 would give a self-managing cluster no extra voters.
+        flags = f"{self.has_directive:d} {self.is_witness:d} 1"
         return f"{self.ballot} {self.voters} {flags} {self.shared_state_digest}".rstrip().encode()
 
     @classmethod
     @lru_cache(CACHED_LISTS)
     def decode(cls, payload: bytes) -> VoterStatus:
         """Parse a status, ignoring fields that later versions may add. Raises ValueError."""
-        ballot, voters, has_directive, is_witness, *later = payload.decode("ascii").split()
+        ballot, voters, has_directive, is_witness, _, *later = payload.decode("ascii").split()
         return cls(
             parse_term(ballot),
             parse_voter_list(voters),
             has_directive=has_directive == "1",
             is_witness=is_witness == "1",
-            extends_voters=later[:1] == ["1"],
-            shared_state_digest=later[1] if len(later) > 1 else "",
+            shared_state_digest=later[0] if later else "",
         )

@@ -47,10 +47,9 @@ EXCHANGES_PER_SWEEP = 3
 
 
 def is_in_force(view: ClusterView) -> bool:
-    """Whether the table can fence a node: it has acceptors, and every node runs a version that asks them."""
-    return NOBODY not in view.fencing_table.acceptors.groups and not any(
-        map(_lacks_support, view.nodes.values())
-    )
+    """Whether the table can fence a node: it has acceptors, and no member is a server that ignores them."""
+    has_other_server = any(node.is_other_server for node in view.nodes.values())
+    return NOBODY not in view.fencing_table.acceptors.groups and not has_other_server
 
 
 def is_majority_where(view: ClusterView, condition: Callable[[Node], object]) -> bool:
@@ -78,10 +77,9 @@ def why_no_majority(view: ClusterView) -> str:
     )
 
 
-def _lacks_support(node: Node) -> bool:
-    """Whether a node is known to run a server that ignores the table."""
-    is_shoal_0_3 = node.desired_state is not None and not node.supports_fencing  # by its layout notices
-    return node.is_other_server or is_shoal_0_3
+def _has_layout(node: Node) -> bool:
+    """Whether a peer has announced the cluster's layout, with which it also keeps a table."""
+    return node.desired_state is not None
 
 
 # Updates
@@ -131,7 +129,7 @@ def is_agreed(context: Context, update: FencingTable) -> bool:
         return is_majority_where(view, partial(_has_saved, context, update))
 
     def has_reported(node: Node) -> bool:
-        has_no_table = bool(node.contact.data_received_ms) and not node.supports_fencing
+        has_no_table = bool(node.contact.data_received_ms) and not _has_layout(node)
         return node.is_myself or node.fencing_table is not None or has_no_table
 
     return view.is_majority_where(has_reported)
@@ -162,7 +160,7 @@ def add(context: VotersContext, update: FencingTable, *, fsync: bool = True) -> 
     if new.ballot != old.ballot:
         reconfiguration.back_off(context, context.acceptor_change)
     if new.acceptors.groups != old.acceptors.groups and not new.acceptors.is_joint:
-        names = ", ".join(sorted(new.acceptors.ids)) or "nobody, until all nodes run Shoal 0.4 or later"
+        names = ", ".join(sorted(new.acceptors.ids)) or "nobody, until all nodes run Shoal"
         context.log(Level.NOTICE, f"The keepers of the fencing table are now {names}.")
 
 
@@ -270,7 +268,7 @@ def spread(context: Context) -> None:
 
 def listens(view: ClusterView, node: Node) -> bool:
     """Whether a node accepts our packets about the table. One that opens no link to us does not know us."""
-    return node.supports_fencing and node.connected and node.connection.inbound_link in view.links
+    return _has_layout(node) and node.connected and node.connection.inbound_link in view.links
 
 
 # Reconfiguration
@@ -335,7 +333,7 @@ def awaits_successor(context: VotersContext, successor: Node) -> bool:
 def coordinator(view: ClusterView) -> Node:
     """Return the node that reconfigures the acceptors and compacts the table. Nodes may disagree about it."""
     nodes = (
-        node for node in view.nodes.values() if node.is_myself or (node.supports_fencing and node.is_working)
+        node for node in view.nodes.values() if node.is_myself or (_has_layout(node) and node.is_working)
     )
     return min(nodes, key=lambda node: (not node.owns_slots, node.id))
 
@@ -343,12 +341,12 @@ def coordinator(view: ClusterView) -> Node:
 def _wanted(view: ClusterView) -> Group:
     """Return the nodes that should keep the table: the voters, once a majority of them is ready.
 
-    There are no acceptors until all nodes have reported a copy, and none while any node lacks support.
+    There are no acceptors until all nodes have reported a copy, and none while another server is a member.
     """
     current = view.fencing_table.acceptors.groups[-1]
     voters = view.voter_groups[-1]
     peers = view.others()
-    if any(map(_lacks_support, peers)):
+    if any(node.is_other_server for node in peers):
         return NOBODY
     if current == NOBODY and not all(node.fencing_table or node.handshake for node in peers):
         return NOBODY
@@ -377,11 +375,11 @@ def _is_confirmed(context: VotersContext, holding: VoterList | None) -> bool:
 def _not_awaited(context: VotersContext) -> set[str]:
     """Return the IDs of the nodes that a reconfiguration does not wait for.
 
-    It never waits for nodes that lack support. It also skips timed-out and unknown nodes, if it is forced or
+    It never waits for other servers. It also skips timed-out and unknown nodes, if it is forced or
     no durable shard depends on the table.
     """
     view = context.view
-    ids = {node.id for node in view.others() if _lacks_support(node)}
+    ids = {node.id for node in view.others() if node.is_other_server}
     has_durable_shard = any(entry.members for entry in view.fencing_table.shards.values())
     if context.acceptor_change.is_forced or not has_durable_shard:
         ids |= {node.id for node in view.others() if node.has_timed_out}

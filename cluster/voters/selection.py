@@ -52,7 +52,7 @@ def wanted_group(context: VotersContext) -> Group:
     nodes = usual
     if view.is_self_managing:
         nodes = _balance_over_zones(context, nodes, current)
-        if len(nodes) < TARGET_VOTERS and _all_extend(view, current) and not overrides_quorum(context):
+        if len(nodes) < TARGET_VOTERS and _all_run_shoal(view, current) and not overrides_quorum(context):
             nodes = _extend(context, nodes, current)
     if sum(node.is_working for node in nodes) < majority(len(nodes)):
         return current
@@ -114,17 +114,17 @@ def _extend(context: Context, usual: list[Node], current: Group) -> list[Node]:
     return chosen
 
 
-def _all_extend(view: ClusterView, current: Group) -> bool:
-    """Whether all nodes run a version that wants five voters. An older coordinator would undo the change.
+def _all_run_shoal(view: ClusterView, current: Group) -> bool:
+    """Whether all nodes count the extra voters, which Redis and Valkey do not.
 
-    A node that has yet to report its version delays the extension, but does not end it.
+    A node that has yet to report its voters delays the extension, but does not end it.
     """
 
     def agrees(node: Node) -> bool:
         if node.is_other_server:
             return False
         if node.voter_status is not None:
-            return node.voter_status.extends_voters
+            return True
         return len(current) >= TARGET_VOTERS or node.handshake or node.has_timed_out
 
     return all(map(agrees, view.others()))

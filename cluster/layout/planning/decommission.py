@@ -11,8 +11,8 @@ The rule:
   But a shard may not list its former primary. So if we have never met the node, each shard needs one of its
   replicas in sync. That misses a node that we have last seen in another shard.
 - In durable mode, a primary may need the lost node for its write quorum. That node could then take over
-  alone. So it stays until the fencing table has fenced it. A cluster with nodes of Shoal 0.3 has no fencing
-  table. There, the node's volume must seem gone instead: a new node has its hostname or its address.
+  alone. So it stays until the fencing table has fenced it. A cluster with Redis or Valkey nodes has no
+  fencing table. There, the node's volume must seem gone instead: a new node has its hostname or its address.
 Forgetting deletes nothing, and a lost node may still come back (see rejoin.py).
 """
 

@@ -108,16 +108,8 @@ def test_other_damage_raises_only_value_error():
                 assert parse_fencing_table(str(record)) == record
 
 
-def test_a_notice_begins_like_one_of_shoal_0_3():
-    released, notice = f"{B} 2-{A}/{B}/3x1".encode(), LayoutNotice(B, DesiredState(TERM, B, Layout(3, 1)), A)
-    assert LayoutNotice.decode(released) == notice._replace(shard="")
-    assert notice.encode().startswith(released + b" ")
-    assert LayoutNotice.decode(notice.encode()) == notice
-
-
-def test_a_status_begins_like_one_of_shoal_0_3():
-    released = f"\nzone\n\n\n{A}\n5461\n1\n0\n0\n0\n1\n1\n0\n1".encode()
+def test_a_notice_and_a_status_may_have_further_fields():
+    notice = LayoutNotice(B, DesiredState(TERM, B, Layout(3, 1)), A)
+    assert LayoutNotice.decode(notice.encode()) == LayoutNotice.decode(notice.encode() + b" more") == notice
     status = NodeStatus("", "zone", "", "", A, 5461, 1, is_paused=True, attached_replicas=f"{A} {B}")
-    assert NodeStatus.decode(released) == status._replace(attached_replicas="")
-    assert status.encode().startswith(released + b"\n")
     assert NodeStatus.decode(status.encode()) == NodeStatus.decode(status.encode() + b"\nmore") == status

@@ -40,7 +40,3 @@ def test_a_damaged_message_raises_only_value_error(message):
         for damaged in (data[:at], data[:at] + bytes([rng.choice(b"\n /,;-x9\0\xff")]) + data[at + 1 :]):
             with suppress(ValueError):
                 type(message).decode(damaged)
-
-
-def test_a_hello_of_an_earlier_release_has_nine_lines():
-    assert Hello.decode(f"member\n{SPEC}\n\n\n1\n?\n0-{'0' * 40}\n\n".encode()) == MESSAGES[1]

@@ -113,7 +113,7 @@ def test_compaction_waits_for_a_node_that_is_down():
 
 
 def test_a_node_that_never_reports_causes_no_endless_exchange(monkeypatch):
-    """Shoal 0.4 is such a node."""
+    """Redis is such a node."""
 
     def packets_while_idle():
         before = sum(node.view.messages_received[MessageType.MODULE] for node in fleet.nodes)

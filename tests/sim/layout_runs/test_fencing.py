@@ -254,7 +254,7 @@ def test_the_first_keepers_are_named_only_once_a_spare_can_replace_a_lost_node(m
 
     fleet, lost = Fleet(0, 7, Layout(3, 1), **DURABLE).settle(), []
     write(fleet, "old")
-    with monkeypatch.context() as patch:  # as while a node runs Shoal 0.3
+    with monkeypatch.context() as patch:  # as while a node runs Redis
         patch.setattr(fencing, "_wanted", lambda view: fencing.NOBODY)
         fleet.run_until(lambda: shown() == {False}, "the record ends")
     fleet.after_turn = kill_proposer

@@ -7,7 +7,6 @@ from collections import Counter
 import pytest
 
 from shoal.cluster.settings import Layout
-from shoal.cluster.voters import reconfiguration
 from tests.sim.checkers.voters import wrong_voters
 from tests.sim.layout_runs.fleet import Fleet
 from tests.sim.layout_runs.scenarios import DURABLE, KEY, LONG_MS, kill, replica_of, three_shards
@@ -143,15 +142,3 @@ def test_a_node_in_a_crash_loop_loses_its_vote_once():
         lists.add(fleet.owner_of(0).view.voters)
     assert len(lists) == 1
     assert crashing not in voters(fleet) and len(voters(fleet)) == 5
-
-
-def test_only_the_primaries_vote_while_a_node_runs_0_4(monkeypatch):
-    def status(context, genuine=reconfiguration._status):
-        return genuine(context)._replace(extends_voters=context.myself.id != old.id)
-
-    fleet = three_shards()
-    old = replica_of(fleet, fleet.owner_of(0))
-    with monkeypatch.context() as patch:
-        patch.setattr(reconfiguration, "_status", status)
-        fleet.run_until(lambda: old.view.voters.is_primaries, "the primaries vote")
-    fleet.run_until(lambda: len(voters(fleet)) == 5, "five nodes vote")

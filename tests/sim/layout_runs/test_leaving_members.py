@@ -21,7 +21,7 @@ def test_a_primary_without_its_data_does_not_forget_the_only_copy():
     fleet, primary, leaving, other = shard_with_a_leaving_replica()
     repair = gray_faults.break_link(primary, other, PORT, refuses=True)
     assert fleet.ask(primary, "SET", KEY, "confirmed") == "OK"
-    fleet.ask(other, "CLUSTER", "FORGET", leaving.id)  # as Shoal 0.4 can after an outdated status
+    fleet.ask(other, "CLUSTER", "FORGET", leaving.id)
     primary.kill()
     primary.storage.erase(keep=[primary.nodes_conf.NAME])
     repair()
