@@ -16,7 +16,7 @@ class Identity(NamedTuple):
     code: str
     """The same without the keys."""
     broad: str
-    """A line without callers, keys and script, as Shoal 0.5 wrote it. It accepts the fault too."""
+    """A line without callers, keys and script, as older baselines have it. It accepts the fault too."""
 
 
 def by_caller(kind: str, step: Step, fixed_prefixes: Container[str]) -> Identity:

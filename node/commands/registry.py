@@ -23,7 +23,7 @@ OPT_IN_COMMANDS: dict[bytes, CommandSpec] = {}
 """Commands of other servers that a node has only with the directive `emulate`. See `Origin.is_opt_in`."""
 
 _LATER_COMMANDS = ("CLIENT|CAPA", "CLUSTER|FLUSHSLOT", "TRIMSLOTS", "XCFGSET", "XIDMPRECORD", "XNACK")
-"""A plug-in may also take these and the array commands, because earlier releases left the names free."""
+"""A plug-in may also take these and the array commands, as the page on plug-ins promises."""
 
 PLUG_INS: dict[str, str] = {}
 """The plug-ins that have registered commands or described themselves: name -> file."""

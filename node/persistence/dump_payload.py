@@ -124,7 +124,7 @@ def checked(payload: bytes, *, trusted: bool = False) -> bytes:
 def with_checksum(payload: bytes) -> bytes:
     """Return a valid payload itself, or a copy with a checksum if it has none.
 
-    Valkey, Redis 7.0 and Shoal before 0.6 need one. As replicas, they would skip the write.
+    Valkey and Redis 7.0 need one. As replicas, they would skip the write.
     """
     if not payload.endswith(_NO_CHECKSUM):
         return payload

@@ -35,7 +35,7 @@ WRONG_SIZE = "compressed string does not have the size that it announces"
 ZEROS = bytes(32 * 1024)
 """An empty page of a sparse value. It is compressed by itself, so a reader can recognize it."""
 COMPRESSED_ZEROS = b"\x01\0\0" + b"\xe0\xff\0" * 124 + b"\xe0\x13\0\x01\0\0"
-"""The form that earlier releases write and recognize too."""
+"""Stored files have this exact form, so it cannot change."""
 
 _CUT_SHORT = "compressed string ends inside an instruction"
 _MAX_EXPANSION = 88

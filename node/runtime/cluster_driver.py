@@ -185,7 +185,7 @@ class ClusterDriver:
     def stop(self, bus: Bus, saves: NodesFileSaves) -> None:
         """Save nodes.conf for the last time, and then send a primary's closed shard record to all nodes.
 
-        Shoal 0.6 takes the final offset from the header of a last heartbeat instead.
+        A last heartbeat follows, whose header tells the peers that the stop is clean.
         """
         cluster = self.server.cluster
         assert cluster is not None

@@ -39,7 +39,7 @@ def _declare(
         arity=arity,
         flags=flags,
         group="array",
-        acl={"array"},  # not implied by the group, which would change the permissions of older plug-ins
+        acl={"array"},  # not implied by the group, which would change the permissions of plug-ins in it
         since="8.8.0",
         complexity=complexity,
         summary=summary,

@@ -48,7 +48,7 @@ MAX_SENT_RECORDS = 256
 MAX_SENT_BYTES = 1 << 20
 """Older records are dropped beyond this size, because parsing them would stall a promotion."""
 INHERIT = (b"CLUSTER", b"SYNCSLOTS", b"CAPA", b"IN-DOUBT")
-"""The command that passes doubts to a migration's target. An older release ignores or refuses it."""
+"""The command that passes doubts to a migration's target. Another server ignores or refuses it."""
 
 
 def tombstones(context: ServerContext, slot: int) -> list[bytes]:
@@ -156,7 +156,7 @@ class DoubtLog:
     def take_over(self, predecessor: str | None) -> None:
         """After a promotion, confirm the set under this node's ID, or drop it if it may be outdated.
 
-        A predecessor that has never confirmed it runs another server or an older release. It may have moved
+        A predecessor that has never confirmed it runs another server. It may have moved
         these keys without settling them, and their tombstones would delete the only copies.
         The same holds without a `predecessor`, after a crash: the record that settled them may be lost.
         """

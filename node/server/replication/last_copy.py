@@ -10,8 +10,8 @@ The rule:
   its own. That file is written from memory, which is at least as recent as the data files.
 - A primary that restarts without keys takes a new initial ID. Nothing is saved if its ancestry shows that it
   has all our writes, and so has deleted those keys (see lost_writes.py).
-- Other data is no sign of a loss if this node was told to follow another primary. And Redis, Valkey and
-  earlier releases send no initial ID. In both cases, we save only if over half of our keys would go.
+- Other data is no sign of a loss if this node was told to follow another primary. And Redis and Valkey
+  send no initial ID. In both cases, we save only if over half of our keys would go.
 - But if our former shard has lost its slots without a drain, as in a forced repair, any other data counts.
   Redis and Valkey record no drains, so a replica that has missed one of theirs saves a copy too.
 - Related data are saved if the shard has gone back to files that lack some of them (see stamps.py).

@@ -54,7 +54,7 @@ class Snapshot(NamedTuple):
 
     @property
     def segments(self) -> list[Segment]:
-        """The snapshot's ancestry. Other servers and earlier releases show only their current ID."""
+        """The snapshot's ancestry. Other servers show only their current ID."""
         segments = parse_segments(self.auxiliary.get(ANCESTRY, b""))
         return segments or [Segment(self.replid, self.offset, written=self.offset)]
 

@@ -171,7 +171,7 @@ class Positions:
     def resumed(self, replid: str, fork: int | None) -> None:
         """Handle a partial resync under `replid`. Up to `fork`, the stream still is that of our old ID.
 
-        Other servers and earlier releases do not report the fork. The ancestry then starts again: if it ended
+        Other servers do not report the fork. The ancestry then starts again: if it ended
         the old ID at our own offset, the writes from there to the real fork would seem to be missing here.
         """
         self._sample()

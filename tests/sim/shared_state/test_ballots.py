@@ -74,7 +74,7 @@ def test_a_node_that_restarts_ends_its_turn():
     assert cluster.scheduler.now - began_ms < 1000
 
 
-def test_a_change_fails_if_an_earlier_release_replaces_it_without_a_turn():
+def test_a_change_fails_if_another_write_replaces_it_without_a_turn():
     cluster = Sharing(cluster_node_timeout=15_000)
     client, store = stall_in_its_turn(cluster, cluster.nodes[0]), cluster.nodes[1].server.shared_state.store
     store.adopt([Entry(b"user", b"app", store.table.counter + 1, store.owner, b"", (b"~other",))])

@@ -1,7 +1,7 @@
 """Reads the requests of `cli/local/shared_port.py` that all nodes of a local cluster listen on one port.
 
 That is a plain port, or the *primary endpoint*, on which only the current primary accepts. The requests are
-environment variables instead of directives, so that the server of an earlier release ignores them.
+environment variables instead of directives, because they hold only for one start.
 """
 
 from __future__ import annotations

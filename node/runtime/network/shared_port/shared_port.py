@@ -50,7 +50,7 @@ class SharedPort:
         """Join the shared port. If that takes too long, log a warning and go on in the background.
 
         Raises LoadingFailed if another program has the port, and it is this node's own plain port. Any other
-        node keeps trying, because the holder may be a first node of an earlier release.
+        node keeps trying, since it can serve its other ports meanwhile.
         """
         done = trio.Event()
         self._nursery.start_soon(self._join, done)

@@ -32,7 +32,7 @@ error, so none takes a home slot without its database.
 RDB = b"RDB"
 """The next part of the snapshot."""
 SIZE = b"SIZE"
-"""An argument of CAPA, followed by the memory of the slots in bytes. Older versions ignore any CAPA."""
+"""An argument of CAPA, followed by the memory of the slots in bytes. Other servers ignore it."""
 CATCH_UP = b"CATCH-UP"
 """Ends a round of writes. The target answers with another REQUEST-PAUSE."""
 FAIL = b"FAIL"

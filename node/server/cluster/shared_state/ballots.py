@@ -55,10 +55,7 @@ class Ballots:
         return self.current == claim and all(entry.counter < claim.counter for entry in others)
 
     def is_overtaken(self, claim: Entry, written: Iterable[Entry]) -> bool:
-        """Whether a greater claim or another write has superseded our change.
-
-        Shoal 0.3 passes claims on, but writes without one.
-        """
+        """Whether a greater claim or another write has superseded our change."""
         entries = self._table.entries
         return self.current != claim or any(entries[each.key].value != each.value for each in written)
 

@@ -54,7 +54,7 @@ STRAGGLER_MS = 2000
 ANY_VERSION = -1
 """A version of our table that is so old that every peer has it."""
 TELL_ALL = b"?"
-"""Sent in place of a digest, to also get the voters' ids and the unshared entries. Shoal 0.3 omits them."""
+"""Sent in place of a digest, to also get the voters' ids and the unshared entries."""
 Groups = Sequence[frozenset[str]]
 
 

@@ -22,7 +22,7 @@ HEADING = b"shoal-shared-state 1"
 DRAFT = b""
 """The author of a draft. Its counter is 0, so it loses to any change that a majority has seen."""
 _PRIVATE = b"own "
-"""Before the kind of a private entry in the file. Shoal 0.3 reads it as a draft that has no effect."""
+"""Before the kind of a private entry in the file."""
 
 
 class File(Protocol):

@@ -155,7 +155,7 @@ class SentinelView:
             return report.has_link, report.link_down_ms
         if replica.is_failing:
             return False, self._age_ms(replica)
-        # Another server, or an earlier release. Its packets give only hints.
+        # Another server. Its packets give only hints.
         has_link = replica.replication_offset > 0 and not replica.failure.has_lost_primary
         return has_link, 0 if has_link else self._age_ms(replica.shard_primary)
 

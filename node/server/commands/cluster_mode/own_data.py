@@ -1,7 +1,7 @@
 """OWN-DATA: carries a change to one database's own `ModuleData` in the stream, the AOF and a migration.
 
 How it arises: a whole database has its own search indexes, while the databases of one server share theirs.
-Why it matters: SELECT cannot say which are meant. Earlier releases and Redis send changes of the shared ones
+Why it matters: SELECT cannot say which are meant. Redis and old AOFs have changes of the shared ones
 in any database, and would take ours for such.
 The rule: a replayed command changes a database's own data if, and only if, it comes inside OWN-DATA.
 A server that lacks this command then stops or complains, and never changes the wrong index.
