@@ -42,6 +42,7 @@ from shoal.cluster.failover import (
     fast_failover,
     manual_failover,
     resignation,
+    saved_writes,
     shard_data,
     unsaved_win,
     volatile_nodes,
@@ -102,7 +103,7 @@ def dispatch(context: MachineContext, event: Event) -> AnswerAdmin | None:
             leader.request_writes(context)
         case SnapshotTaken():
             volatile_nodes.note_own_files(context)
-            fast_failover.announce_snapshot(context)
+            saved_writes.announce_snapshot(context)
         case SnapshotSaved(save_ms):
             context.view.last_save_ms = save_ms
             context.persist()

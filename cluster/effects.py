@@ -145,6 +145,11 @@ class ReconnectToPrimary:
 
 
 @dataclass(frozen=True, slots=True)
+class SaveSnapshot:
+    """Begin a background save, if snapshots are this node's only files."""
+
+
+@dataclass(frozen=True, slots=True)
 class ReplicaLockedOut:
     """One of our replicas reports that we have refused it, so a shutdown need not wait for it."""
 
@@ -225,6 +230,7 @@ Effect = (
     | ReplicateOpenSlots
     | PauseWrites
     | ReconnectToPrimary
+    | SaveSnapshot
     | ReplicaLockedOut
     | ResumeWrites
     | ClusterStateChanged

@@ -49,6 +49,7 @@ from shoal.cluster.failover import (
     fast_failover,
     own_progress,
     reelection,
+    saved_writes,
     shard_data,
     successors,
     volatile_nodes,
@@ -65,7 +66,7 @@ from shoal.cluster.health import (
 from shoal.cluster.layout import desired_states, discovery, join, readiness, rejoin
 from shoal.cluster.layout.planning.steps import LayoutPlan
 from shoal.cluster.machine_context import MachineContext
-from shoal.cluster.membership import failure_detection, hostnames, links, pings, publishing
+from shoal.cluster.membership import crash_loops, failure_detection, hostnames, links, pings, publishing
 from shoal.cluster.sentinel import requested_failover
 from shoal.cluster.settings import DEFAULT_PRIORITY, ClusterSettings, Dataset
 from shoal.cluster.slot_owners import (
@@ -157,7 +158,7 @@ class ClusterMachine:
 
     @property
     def crash_looping_nodes(self) -> list[str]:
-        return fast_failover.crash_looping_nodes(self._context)
+        return crash_loops.crash_looping_nodes(self._context)
 
     @property
     def has_shard_data(self) -> bool:
@@ -312,6 +313,10 @@ class ClusterMachine:
     def possible_winners(self) -> list[Node]:
         """The silent nodes for which this one waits, because they may have replaced its shard's primary."""
         return leader.possible_winners(self._context)
+
+    def is_snapshot_known(self, taken_ms: int, now_ms: int) -> bool:
+        """Whether a fast failover would keep the writes of the snapshot that was taken at this time."""
+        return saved_writes.is_snapshot_known(self._context, taken_ms, now_ms)
 
     def awaits_successor(self, successor: Node) -> bool:
         """Whether the voters and the acceptors have yet to follow this node's handover to `successor`."""

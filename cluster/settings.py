@@ -180,6 +180,10 @@ class Dataset(Protocol):
         """The ancestry, with the oldest replication ID first."""
         ...
 
+    def saved_segments(self) -> Sequence[Segment]:
+        """The ancestry of the snapshot that a restart would load. It is empty if there is none."""
+        ...
+
     def position(self) -> StreamPosition:
         """The end of the replication stream, without the pings that this node has last added to it."""
         ...

@@ -6,4 +6,5 @@ unsaved_win.py undoes a win that cannot be saved.
 
 - Reasons for an election, other than a timeout: fast_failover, manual_failover, empty_restart, resignation.
 - Keeping a candidate in each shard: replica_migration, shard_data.
+- Keeping what a primary has saved: saved_writes.
 """

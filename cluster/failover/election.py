@@ -9,8 +9,8 @@ from math import inf
 
 from shoal.cluster.bus.messages import Fail, FailoverAuthRequest, Header, MessageFlag, MessageType
 from shoal.cluster.durable import isolated_primary, missing_directive, terms
-from shoal.cluster.effects import Level
-from shoal.cluster.failover import successors, unsaved_win, volatile_nodes, voting
+from shoal.cluster.effects import Level, SaveSnapshot
+from shoal.cluster.failover import saved_writes, successors, unsaved_win, volatile_nodes, voting
 from shoal.cluster.failover.context import FailoverContext
 from shoal.cluster.health import copy_status, data_age, leader, records, replica_progress
 from shoal.cluster.health.copy_status import CopyStatus, Takeover
@@ -471,7 +471,10 @@ def replace_primary(context: FailoverContext, primary: Node, *, may_undo: bool =
     slots = primary.slot_bits
     replica_progress.note_predecessor(context, primary)
     has_all_writes = _has_all_writes(context)
+    must_save = saved_writes.are_files_behind(context, primary)
     own_role.become_primary(context, has_all_writes=has_all_writes, may_undo=may_undo)
+    if must_save:
+        context.emit(SaveSnapshot())  # after a crash, our files would replace the primary's
     context.view.assign(slots, context.myself)
     open_slots.drop_stale_marks(context)
     leader.begin(context, primary, has_all_writes=has_all_writes)

@@ -17,6 +17,7 @@ from shoal.cluster.state.stop_records import CleanStop, Restart
 
 def stop(context: Context, *, is_in_script: bool) -> None:
     """Record what the next start needs to know. The runtime then saves nodes.conf and exits."""
+    context.has_stopped = True
     if context.is_durable:
         return
     view = context.view

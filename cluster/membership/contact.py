@@ -23,12 +23,17 @@ def record_pong(context: Context, node: Node) -> None:
     """Record a PONG on our link to `node`."""
     end_wait(node)
     node.contact.pong_received_ms = context.now_ms
+    link = node.link
+    if link is not None and link.has_all_replies:
+        node.contact.answered_ping_ms = link.pinged_ms or link.created_ms  # a MEET has no time
 
 
 def adopt_pong(context: Context, node: Node, pong_ms: int) -> None:
     """Count a PONG that another node has received, unless we have a pending ping or a doubt about `node`."""
     if node.contact.ping_sent_ms or node.failure.reports or node.pfail or node.fail or node.is_myself:
         return
+    if node is context.myself.primary:
+        return  # only our own pings renew the lease for a fast failover
     if node.contact.pong_received_ms < pong_ms <= context.now_ms + CLOCK_SKEW_MS:
         node.contact.pong_received_ms = pong_ms
 

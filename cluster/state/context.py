@@ -212,6 +212,8 @@ class Context:
         self.refreshed_offset = 0, 0
         """The `recent_offset` that was last saved for its own sake, and when."""
         self.startup = Startup()
+        self.has_stopped = False
+        """Whether this node has finished its files, and only sends its last packets."""
         self.tenure = Tenure()
 
         self.election = Election()
@@ -380,6 +382,7 @@ class Context:
         primary = me.shard_primary
         is_paused = self.manual.offset_is_final and me.is_primary
         is_recent = self.reports_sync
+        allows_early = settings.allows_early_replacement and not self.has_stopped
         if self.view.clean_stop is not None and me.is_primary:
             message_flags |= MessageFlag.STOPPED
         elif self.startup.restart is Restart.CLEAN:
@@ -399,9 +402,7 @@ class Context:
             secondary_port=settings.tcp_port if settings.tls_cluster else settings.tls_port,
             flags=me.flags,
             cluster_ok=self.view.state_ok,
-            message_flags=_with_flags(
-                message_flags, is_paused, settings.allows_early_replacement, is_recent, settings.has_secret
-            ),
+            message_flags=_with_flags(message_flags, is_paused, allows_early, is_recent, settings.has_secret),
             version_number=CURRENT,
         )
 

@@ -247,12 +247,6 @@ class Node:
         return header is not None and MessageFlag.PROVES_LINKS not in header.message_flags
 
     @property
-    def has_announced_stop(self) -> bool:
-        """Whether its last header said that it is a primary, and is exiting with all writes in its files."""
-        header = self.contact.header
-        return header is not None and MessageFlag.STOPPED in header.message_flags
-
-    @property
     def has_resumed(self) -> bool:
         """Whether we have heard that it is back from a clean stop, and its last header still said so."""
         header = self.contact.header

@@ -69,6 +69,8 @@ class Contact:
     """Since when we have been waiting for a PONG, or for a link to ping it on. 0 if we are not."""
     pong_received_ms: int = 0
     """The node's last PONG, to us or to a node that has gossiped about it."""
+    answered_ping_ms: int = 0
+    """When we sent the latest ping that it has answered. It has read all that we sent before on that link."""
     data_received_ms: int = 0
     """The node's last packet with a full header, on any link."""
     meet_sent_ms: int = 0

@@ -100,6 +100,8 @@ class Stage:
     def segments(self) -> list:
         return []
 
+    saved_segments = segments
+
     def position(self) -> StreamPosition:
         return StreamPosition("0" * 40, 0)
 

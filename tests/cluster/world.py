@@ -25,6 +25,7 @@ from shoal.cluster.state.node import Node
 from shoal.cluster.state.positions import StreamPosition
 from shoal.cluster.state.saved import SavedConfig
 from shoal.cluster.state.view import ClusterView
+from shoal.node.replication.ancestry import Segment
 
 LATENCY_MS = 1
 START_MS = 1_700_000_000_000
@@ -69,6 +70,9 @@ class Host:
 
     def segments(self) -> list:
         return []
+
+    def saved_segments(self) -> list:
+        return [Segment(*self.position())]
 
     def position(self) -> StreamPosition:
         return StreamPosition("0" * 40, 0)

@@ -100,7 +100,7 @@ class AofLoader:
             server.aof.is_recording = recording
             server.end_loading()
         keyspace.changes = 0
-        server.rdb.changes_saved = 0
+        server.rdb.changes_saved = server.rdb.changes_synced = 0
         server.rdb.is_older_than_load = True  # no change is counted, yet the RDB file may lack this data
         server.rdb.keys_loaded = len(keyspace)
 

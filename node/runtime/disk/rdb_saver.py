@@ -22,6 +22,7 @@ from shoal.node.server.state.arbiter import SAVES, DatasetJob, Request
 from shoal.node.server.state.copy_limit import CopyLimit
 
 if TYPE_CHECKING:
+    from shoal.node.replication.ancestry import Segment
     from shoal.node.runtime.disk.disk import Disk
     from shoal.node.runtime.process.log import Log
     from shoal.node.server.server import Server
@@ -31,6 +32,8 @@ SAVE_STARTED = Status(b"Background saving started")
 GIVEN_UP = "ERR The snapshot was given up for a later one, or cancelled"
 RETRY_AFTER_SECONDS = 5
 """How long a save point waits after a snapshot failed."""
+FIRST_POLL_SECONDS = 0.001
+LAST_POLL_SECONDS = 0.1
 
 
 class RdbSaver:
@@ -51,8 +54,11 @@ class RdbSaver:
         """The destination of the latest background save. CONFIG SET may have changed `path` since."""
         self._startup_path = self.path
         self._changes_at_start = 0
+        self._ancestry_at_start: list[Segment] = []
         self._started_at = 0
         """When the latest background save began, in seconds of the steady clock."""
+        self._taken_ms = 0
+        """The same time as the cluster has it, in milliseconds."""
         self._save_ms = 0
         """The time in the signature of the latest save."""
         self._failed_at = 0
@@ -72,7 +78,9 @@ class RdbSaver:
         server.statistics.snapshots_begun += 1  # `total_forks` in INFO
         self.target = self.path
         self._changes_at_start = server.keyspace.changes
+        self._ancestry_at_start = server.replication.positions.segments()
         self._started_at = self.disk.system.steady_ms() // 1000
+        self._taken_ms = server.keyspace.steady_ms
         try:
             self._running = SnapshotFile(
                 self._encoder(snapshot_fields(server.context, server.replication.stream)),
@@ -120,8 +128,10 @@ class RdbSaver:
                 save.rename(self.target)
                 await self.disk.sync_directory_in_background(self.target.parent)
             if self._running is save:
+                self._record_file(self.target, self._ancestry_at_start)
+                await self._await_announcement(save)
+            if self._running is save:
                 reply = OK
-                self._record_signature(self.target)
                 self._end()
                 self._succeeded(self._changes_at_start, save.encoder.copied, self._started_at)
                 self.log.notice("Background saving terminated with success")
@@ -135,6 +145,18 @@ class RdbSaver:
                 self.abort()
         self._reply(waiting, reply)
         return reply is OK
+
+    async def _await_announcement(self, save: SnapshotFile) -> None:
+        """Wait until a fast failover would keep the writes of this snapshot. A shutdown has its own waits."""
+        cluster = self.server.cluster
+        system = self.disk.system
+        pause_seconds = FIRST_POLL_SECONDS
+        while cluster is not None and self._running is save:
+            is_last = self.server.arbiter.is_running(DatasetJob.FINAL_SAVE)
+            if is_last or cluster.machine.is_snapshot_known(self._taken_ms, system.steady_ms()):
+                return
+            await system.sleep(pause_seconds)
+            pause_seconds = min(2 * pause_seconds, LAST_POLL_SECONDS)
 
     def _reply(self, waiting: Session | None, reply: Reply) -> None:
         if waiting is not None:
@@ -190,7 +212,7 @@ class RdbSaver:
         encoder = SnapshotEncoder.rdb(
             keyspace, self._signed({}), checksum=self.server.config.rdbchecksum, with_keys=False
         )
-        return self._write_now(encoder)
+        return self._write_now(encoder, ancestry=[])
 
     def save_now(self) -> bool:
         """Save while blocking the node. Returns False on failure."""
@@ -201,13 +223,13 @@ class RdbSaver:
         auxiliary = snapshot_fields(server.context, server.replication.stream)
         self._log_portability()
         encoder = self._encoder(auxiliary)
-        if not self._write_now(encoder):
+        if not self._write_now(encoder, server.replication.positions.segments()):
             return False
         self._succeeded(changes, encoder.copied, started_at)
         self._tell_cluster()
         return True
 
-    def _write_now(self, encoder: SnapshotEncoder) -> bool:
+    def _write_now(self, encoder: SnapshotEncoder, ancestry: list[Segment]) -> bool:
         """Replace the file while blocking the node. Returns False on failure, which it records."""
         self.disk.sync_nodes_file()
         try:
@@ -217,7 +239,7 @@ class RdbSaver:
             return False
         finally:
             encoder.stop()
-        self._record_signature(self.path)
+        self._record_file(self.path, ancestry)
         return True
 
     def _signed(self, auxiliary: dict[bytes, bytes]) -> dict[bytes, bytes]:
@@ -225,9 +247,10 @@ class RdbSaver:
         self._save_ms = next_save_ms(self.server)
         return basic_fields(self.server.keyspace) | signature_fields(self.server, self._save_ms) | auxiliary
 
-    def _record_signature(self, path: Path) -> None:
-        """Note the save in nodes.conf, unless CONFIG SET has sent it elsewhere, as for a backup."""
+    def _record_file(self, path: Path, ancestry: list[Segment]) -> None:
+        """Note what a restart would load, unless CONFIG SET has sent the save elsewhere, as for a backup."""
         if self.server.cluster is not None and path == self._startup_path:
+            self.server.replication.positions.in_snapshot = ancestry
             self.server.cluster.step(SnapshotSaved(self._save_ms))
 
     def _tell_cluster(self) -> None:

@@ -28,6 +28,7 @@ from shoal.cluster.effects import (
     ReportAbandonedCopy,
     ResetDataset,
     ResumeWrites,
+    SaveSnapshot,
     TopologyChanged,
     TryLogin,
 )
@@ -85,6 +86,7 @@ from shoal.node.server.cluster.slot_releases import SlotReleases
 from shoal.node.server.cluster.trial_login import TrialLogin
 from shoal.node.server.obligations import Obligations
 from shoal.node.server.persistence.aof_state import AofState
+from shoal.node.server.persistence.rdb_state import save_soon
 from shoal.node.server.replication import open_slot_encoding
 from shoal.node.server.replication.replication import Replication
 from shoal.node.server.state.context import ServerContext
@@ -427,6 +429,10 @@ class ClusterMode:
             case ReconnectToPrimary():
                 if (link := self._replication.primary_link) is not None and link.opened_ms is not None:
                     link.drop("reconnecting to rule out a restart of the primary")
+            case SaveSnapshot():
+                # A replica asks again if the running save proves too old.
+                if self._context.gates.is_primary or not self._context.arbiter.is_saving:
+                    save_soon(self._context)
             case ReplicaLockedOut(node):
                 self._obligations.locked_out.add(node)
             case TryLogin() if self.trial_login is not None:

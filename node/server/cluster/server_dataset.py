@@ -54,6 +54,9 @@ class ServerDataset:
     def segments(self) -> list[Segment]:
         return self._replication.positions.segments()
 
+    def saved_segments(self) -> list[Segment]:
+        return [] if self._config.appendonly else self._replication.positions.in_snapshot
+
     def position(self) -> StreamPosition:
         return self._replication.positions.position()
 

@@ -18,6 +18,7 @@ from shoal.node.replication.psync_client import (
     PROMISED_TERM,
     READS_FORK,
     TRIES_LOGIN,
+    LinkState,
 )
 from shoal.node.replication.timeline import STAMP, parse_timeline
 from shoal.node.resp.replies import NO_REPLY, OK, CommandError, Reply, Status
@@ -186,12 +187,13 @@ def role(session: ServerSession) -> Reply:
     primary_link = replication.primary_link
     offset = replication.history.offset
     if primary_link is not None:
-        shown = offset if primary_link.is_connected else -1
+        state = replication.reported_link_state
+        shown = offset if state is LinkState.CONNECTED else -1
         return [
             b"slave",
             primary_link.host.encode(),
             primary_link.port,
-            primary_link.state.value.encode(),
+            state.value.encode(),
             shown,
         ]
     replicas: list[Reply] = [

@@ -6,6 +6,7 @@ from collections.abc import Callable, Sequence
 
 from shoal.node.dataset.keyspace import Keyspace
 from shoal.node.dataset.observers import KeyObserver, ObservedDatabase
+from shoal.node.server.state.arbiter import DatasetJob, Request
 from shoal.node.server.state.context import ServerContext
 from shoal.support.lazy_dataclasses import dataclass
 
@@ -54,6 +55,8 @@ class RdbState:
     loading: Loading | None = None
     changes_saved: int = 0
     """`Keyspace.changes` at the start of the last successful save."""
+    changes_synced: int = 0
+    """`Keyspace.changes` just after the last full sync."""
     is_older_than_load: bool = False
     """Whether the dataset was loaded from the AOF after the last save. That load counts as no change."""
 
@@ -61,6 +64,15 @@ class RdbState:
     def has_current_snapshot(self) -> bool:
         """Whether the saved snapshot has all writes."""
         return self.changes_saved == self._context.keyspace.changes and not self.is_older_than_load
+
+    @property
+    def is_saving_full_sync(self) -> bool:
+        """Whether the last full sync is on its way to the RDB file. A failed or hung save ends that."""
+        context = self._context
+        if self.changes_saved >= self.changes_synced or not has_only_snapshots(context):
+            return False
+        is_under_way = context.arbiter.is_saving or context.arbiter.is_scheduled(DatasetJob.SCHEDULED_SAVE)
+        return is_under_way and context.gates.last_save_ok and not context.disk_watch.is_hung
 
     def begin_loading(self, total_bytes: int = 0) -> None:
         """Answer clients with LOADING until `end_loading`, and start counting the progress."""
@@ -88,3 +100,20 @@ class RdbState:
         unsaved = changes - self.changes_saved
         waited = now - self.saved_at
         return any(unsaved >= at_least and waited >= seconds for seconds, at_least in rules)
+
+
+def has_only_snapshots(context: ServerContext) -> bool:
+    """Whether snapshots are this node's only files: it has `save` rules, and no AOF."""
+    return bool(context.config.save) and not context.config.appendonly
+
+
+def save_soon(context: ServerContext) -> None:
+    """Have a node with only snapshots begin one in this turn, or else at the first tick that allows it."""
+    if not has_only_snapshots(context):
+        return
+    arbiter = context.arbiter
+    job = DatasetJob.SCHEDULED_SAVE
+    arbiter.schedule(job)
+    # After a failure, the tick paces the attempts.
+    if context.gates.last_save_ok and not (context.disk_watch.is_hung or arbiter.is_starting(job)):
+        arbiter.ask(Request(job))

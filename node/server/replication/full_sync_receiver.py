@@ -8,7 +8,7 @@ from shoal.cluster.effects import Level
 from shoal.node.persistence.errors import RdbError
 from shoal.node.persistence.rdb_loader import RdbLoader
 from shoal.node.server.persistence.aof_state import AofState
-from shoal.node.server.persistence.rdb_state import RdbState
+from shoal.node.server.persistence.rdb_state import RdbState, save_soon
 from shoal.node.server.replication.last_copy import LastCopy
 from shoal.node.server.replication.lost_writes import Snapshot
 from shoal.node.server.replication.positions import Positions
@@ -114,7 +114,7 @@ class FullSyncReceiver:
         self._last_copy.report_loss(self._snapshot)  # logs the writes that only the old dataset has
         # Our own replicas have the old dataset, and must sync again.
         self._psync_server.disconnect_replicas()
-        self._schedule_save()
+        must_save = self._must_save()
         context.keyspace.adopt(self._keyspace)
         self._keyspace.close()
         self._aof.synced_offset = 0  # it belongs to the old history, even if the AOF is off now
@@ -124,26 +124,32 @@ class FullSyncReceiver:
         self._stream.history.adopt(self._replid, self._offset)
         self._stream.keep_backlog()  # `adopt` has freed it, and our replicas, or a promotion, will need one
         self._positions.copied(auxiliary)  # takes the list of the dataset's earlier replication IDs
+        self._update_files(must_save=must_save)
         for text in self.loader.warnings:
             context.log(Level.WARNING, text)
         # The server takes the state that belongs to no key, such as slot migrations and unreceived pops.
         self._on_full_sync(auxiliary)
         return index
 
-    def _schedule_save(self) -> None:
-        """Request a snapshot if that is what a restart would load. Call this before the datasets are swapped.
+    def _must_save(self) -> bool:
+        """Whether the files need the sync. They do not on a new node that gets an empty dataset.
 
-        How it arises: the primary's snapshot is loaded in memory, whereas Redis first makes it the RDB file.
-        Why it matters: the next save point may be an hour away. A node that is promoted and crashes before it
-        would return with the dataset from before the sync, or with none.
-        A new node that gets an empty dataset has nothing to save.
+        Call this before the datasets are swapped.
         """
-        config = self._context.config
-        if config.appendonly or not config.save:
-            return
         had_data = self._rdb.keys_loaded or self._context.keyspace.changes
-        if had_data or len(self._keyspace) or self._keyspace.functions:
-            self._context.arbiter.schedule(DatasetJob.SCHEDULED_SAVE)
+        return bool(had_data or len(self._keyspace) or self._keyspace.functions)
+
+    def _update_files(self, *, must_save: bool) -> None:
+        """Bring the new dataset to the RDB file, if that is what a restart would load.
+
+        The primary's snapshot is loaded in memory, whereas Redis first makes it the RDB file. The next save
+        point may be an hour away, and a crash before it would bring back the old dataset, or none.
+        """
+        if must_save:
+            self._rdb.changes_synced = self._context.keyspace.changes
+            save_soon(self._context)
+        else:
+            self._positions.in_snapshot = self._positions.segments()
 
     def close(self) -> None:
         """Discard what has been loaded."""

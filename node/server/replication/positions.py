@@ -117,6 +117,8 @@ class Positions:
         self._history = stream.history
         self._aof = aof
         self.loaded = LoadedAncestry()
+        self.in_snapshot: list[Segment] = []
+        """The ancestry of the RDB file, as far as it is known. Each save updates it."""
         self._recorded_ms = 0
         self._is_behind: dict[str, bool] = {}
         """The results of `compare_with`, by node ID."""
@@ -158,6 +160,8 @@ class Positions:
         if segments:
             segments[-1] = segments[-1]._replace(marker=self._marker)
         self.begin(segments, self.loaded.last_writes)
+        if not self._context.config.appendonly:
+            self.in_snapshot = segments
         self._announce_tip()
 
     def copied(self, auxiliary: Mapping[bytes, bytes]) -> None:

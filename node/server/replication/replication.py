@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING
 from shoal.cluster.effects import Level
 from shoal.cluster.events import ReplicationProgress
 from shoal.cluster.state.handoff_state import FOREIGN_PEER, HANDOFFS_FIELD, Handoff
+from shoal.node.replication.psync_client import LinkState
 from shoal.node.replication.timeline import Timeline
 from shoal.node.resp.replies import CommandError
 from shoal.node.server.clients import blocked_on_replicas
@@ -210,6 +211,13 @@ class Replication:
             has_aof,
             link_opened_ms,
         )
+
+    @property
+    def reported_link_state(self) -> LinkState:
+        """The state of the primary link for INFO and ROLE. A full sync lasts until the RDB file has it."""
+        assert self.primary_link is not None
+        is_unsaved = self.primary_link.is_connected and self._rdb.is_saving_full_sync
+        return LinkState.SYNC if is_unsaved else self.primary_link.state
 
     def _drop_primary_link(self, reason: str) -> None:
         assert self.primary_link is not None

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from shoal.node.replication.psync_client import LinkState
 from shoal.node.server.replication.primary_link import PrimaryLink
 from shoal.node.server.replication.replication import Replication
 from shoal.node.server.state.context import ServerContext
@@ -13,9 +14,10 @@ def replication_lines(context: ServerContext, replication: Replication) -> str:
     history = replication.history
     primary_link = replication.primary_link
     attached = replication.stream.attached
-    lines = (
-        "role:master\r\n" if primary_link is None else _primary_lines(context, primary_link, history.offset)
-    )
+    if primary_link is None:
+        lines = "role:master\r\n"
+    else:
+        lines = _primary_lines(context, primary_link, replication.reported_link_state, history.offset)
     lines += f"connected_slaves:{len(attached)}\r\n"
     if context.config.min_replicas_to_write and context.config.min_replicas_max_lag:
         lines += f"min_slaves_good_slaves:{replication.stream.count_good_replicas()}\r\n"
@@ -49,23 +51,24 @@ def _loss_lines(context: ServerContext, replication: Replication) -> str:
     return f"discarded_writes:{report.text}\r\ndiscarded_writes_seconds_ago:{seconds}\r\n"
 
 
-def _primary_lines(context: ServerContext, primary_link: PrimaryLink, offset: int) -> str:
+def _primary_lines(context: ServerContext, primary_link: PrimaryLink, state: LinkState, offset: int) -> str:
     """Return the fields with which a replica describes its role and its link to the primary."""
     steady_ms = context.keyspace.steady_ms
     incoming = primary_link.incoming
+    is_up = state is LinkState.CONNECTED
     lines = (
         "role:slave\r\n"
         f"master_host:{primary_link.host}\r\n"
         f"master_port:{primary_link.port}\r\n"
-        f"master_link_status:{'up' if primary_link.is_connected else 'down'}\r\n"
+        f"master_link_status:{'up' if is_up else 'down'}\r\n"
         f"master_last_io_seconds_ago:{primary_link.silent_seconds(steady_ms)}\r\n"
-        f"master_sync_in_progress:{int(incoming is not None)}\r\n"
+        f"master_sync_in_progress:{int(state is LinkState.SYNC)}\r\n"
         f"slave_read_repl_offset:{offset + primary_link.held_bytes}\r\n"
         f"slave_repl_offset:{offset}\r\n"
     )
     if incoming is not None:
         lines += f"master_sync_read_bytes:{incoming.received}\r\n"
-    if not primary_link.is_connected:
+    if not is_up:
         lines += f"master_link_down_since_seconds:{(steady_ms - primary_link.down_since_ms) // 1000}\r\n"
     return (
         f"{lines}"

@@ -19,7 +19,7 @@ from shoal.cluster.bus.messages import (
 )
 from shoal.cluster.failover.election import MAX_REQUESTS
 from tests.cluster.bitmaps import ranges_to_bitmap
-from tests.cluster.stage import STANDARD, A, B, C, D, E, F, Stage, member
+from tests.cluster.stage import STANDARD, START_MS, A, B, C, D, E, F, Stage, member
 from tests.cluster.world import ClusterWorld, Host, has_converged
 
 TIMEOUT_MS = 15_000
@@ -45,8 +45,13 @@ def replica(members=STANDARD[:4], **settings: object) -> Stage:
     return stage
 
 
-def lose_primary(stage: Stage, last_seen_ms: int = 0, **progress: bool) -> None:
-    stage.step(ev.ReplicationProgress(OFFSET, False, last_seen_ms or stage.now_ms, **progress))
+def progress(offset: int, seen_ms: int, **facts: bool) -> ev.ReplicationProgress:
+    """That of a replica which has lost its link, and has all its writes in its files."""
+    return ev.ReplicationProgress(offset, False, seen_ms, **{"has_current_files": True, **facts})
+
+
+def lose_primary(stage: Stage, last_seen_ms: int = 0, **facts: bool) -> None:
+    stage.step(progress(OFFSET, last_seen_ms or stage.now_ms, **facts))
     fail_to_reconnect(stage, A)
     report(stage, B, C)
 
@@ -194,7 +199,7 @@ def test_a_primary_that_cannot_be_replaced_early_keeps_serving(lost: tuple[str, 
 
 def test_a_replica_needs_a_majority_of_reports() -> None:
     stage = replica()
-    stage.step(ev.ReplicationProgress(OFFSET, False, stage.now_ms))
+    stage.step(progress(OFFSET, stage.now_ms))
     fail_to_reconnect(stage, A)
     report(stage, B)
     assert not stage.view.nodes[A].fail
@@ -207,7 +212,7 @@ def test_a_replica_first_reads_the_replication_stream_to_its_end() -> None:
     fail_to_reconnect(stage, A)
     report(stage, B, C)
     assert not stage.view.nodes[A].is_failing
-    stage.step(ev.ReplicationProgress(500, False, stage.now_ms))
+    stage.step(progress(500, stage.now_ms))
     assert stage.sent(FailoverAuthRequest)[0].header.replication_offset == 500
 
 
@@ -219,7 +224,7 @@ def test_a_replica_that_is_not_ready_waits_for_the_node_timeout(obstacle: str) -
     stage.receive(A, stage.ping(A, replication_offset=OFFSET + (obstacle == "behind")))
     last_seen_ms = stage.now_ms
     if obstacle == "disconnected":
-        stage.step(ev.ReplicationProgress(OFFSET, False, stage.now_ms))
+        stage.step(progress(OFFSET, stage.now_ms))
         stage.now_ms += 2000
     lose_primary(stage, last_seen_ms, may_take_over_early=obstacle != "shutting down")
     stage.wait(TIMEOUT_MS - 1)
@@ -228,12 +233,28 @@ def test_a_replica_that_is_not_ready_waits_for_the_node_timeout(obstacle: str) -
     assert stage.view.nodes[A].fail
 
 
+def test_a_replica_with_old_files_saves_before_it_takes_over() -> None:
+    stage = replica()
+    lose_primary(stage, has_current_files=False)
+    assert stage.emitted(fx.SaveSnapshot) and not stage.view.nodes[A].fail
+    stage.step(progress(OFFSET, START_MS))
+    assert stage.sent(FailoverAuthRequest)
+
+
+@pytest.mark.parametrize("suspended_ms", [TIMEOUT_MS - 1000, TIMEOUT_MS])
+def test_a_replica_takes_over_early_only_within_its_lease(suspended_ms: int) -> None:
+    stage = replica()
+    stage.now_ms += suspended_ms
+    lose_primary(stage)
+    assert stage.view.nodes[A].fail == (suspended_ms < TIMEOUT_MS)
+
+
 def test_a_full_sync_from_the_restarted_primary_starts_no_election() -> None:
     stage = replica()
     stage.receive(A, stage.ping(A, replication_offset=500))
     last_seen_ms = stage.now_ms
     lose_primary(stage)
-    stage.step(ev.ReplicationProgress(500, False, last_seen_ms))
+    stage.step(progress(500, last_seen_ms))
     assert not stage.view.nodes[A].fail
 
 

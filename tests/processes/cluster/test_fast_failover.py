@@ -37,12 +37,14 @@ def nodes(tmp_path: Path) -> Iterator[list[Node]]:
         yield nodes
 
 
-def test_a_primary_is_replaced_each_time_it_exits(nodes: list[Node]) -> None:
+def test_a_primary_is_replaced_each_time_it_is_killed(nodes: list[Node]) -> None:
     primary, *_, replica = nodes
-    for count, end in enumerate([Node.kill, Node.stop, Node.kill], 1):
+    for count in range(1, 4):
         assert primary.ask("INCR", KEY) == count
         wait_until(lambda: read(replica, KEY) == str(count), "the replica has the write")  # noqa: B023
-        end(primary)
+        if count == 2:
+            primary.ask("SAVE")  # so that the replica has to save too
+        primary.kill()
         wait_until(partial(accepts, replica, "{b}probe", ""), "the replica takes over")
         primary.start()
         primary, replica = replica, primary
@@ -55,11 +57,11 @@ def test_a_replica_that_lacks_writes_lets_its_primary_restart(nodes: list[Node],
     primary, *_, replica = nodes
     primary_id = primary.ask("CLUSTER", "MYID")
     if lag == "unsent":
-        primary.ask("CONFIG", "SET", "shutdown-timeout", 0)
         os.kill(replica.pid, signal.SIGSTOP)
         primary.ask("CLIENT", "KILL", "TYPE", "replica")
         primary.ask("SET", KEY, "last")
-        primary.stop()
+        primary.ask("SAVE")
+        primary.kill()
         os.kill(replica.pid, signal.SIGCONT)
     else:
         replica.ask("CLIENT", "PAUSE", 3_600_000, "WRITE")
@@ -83,7 +85,7 @@ def test_a_replica_that_is_shutting_down_does_not_take_over(nodes: list[Node]) -
     replica.ask("CONFIG", "SET", "rdb-key-save-delay", 20_000)
     replica.process.terminate()
     wait_until(lambda: "Saving the final" in replica.log, "the snapshot begins")
-    primary.stop()
+    primary.kill()
     wait_until(lambda: "refuses connections" in replica.log, "the replica notices")
     wait_until(lambda: replica.ask("CLUSTER", "COUNT-FAILURE-REPORTS", primary_id) == 2, "the voters agree")
     assert "election" not in replica.log

@@ -73,7 +73,7 @@ def test_a_clean_restart_of_an_idle_primary_needs_no_full_sync():
 
 
 def test_a_wait_for_a_successor_that_has_taken_no_write_is_needless(monkeypatch):
-    cluster, primary, replica = start(SNAPSHOTS)
+    cluster, primary, replica = start(SNAPSHOTS, cluster_fast_failover="yes")
     cluster.stop([primary, replica], gap_ms=200)
     monkeypatch.setattr(records, "compare", lambda context, record: Order.UNKNOWN)
     primary.start()
@@ -83,7 +83,7 @@ def test_a_wait_for_a_successor_that_has_taken_no_write_is_needless(monkeypatch)
 
 def test_a_full_sync_for_an_unused_replication_id_is_needless(monkeypatch):
     monkeypatch.setattr(History, "is_idle_since_fork", lambda history: False)
-    cluster, primary, _ = start(SNAPSHOTS)
+    cluster, primary, _ = start(SNAPSHOTS, cluster_fast_failover="yes")
     cluster.stop([primary], gap_ms=200)
     cluster.settle()
     assert cluster.counts[Cost(FULL_SYNCS, OWN_ID)] == 1

@@ -78,7 +78,7 @@ def test_a_replica_that_was_cut_off_during_the_snapshot_waits_for_the_node_timeo
 
 
 def test_a_replica_that_has_all_of_the_snapshot_takes_over_at_once():
-    cluster, primary, replica = cluster_with_a_key()
+    cluster, primary, replica = cluster_with_a_key(save=((3600, 1),))
     cluster.ask(primary, "SAVE")
     cluster.run(20)
     primary.kill()

@@ -55,7 +55,7 @@ class GrayFailure:
         self._is_survivable = False
         """Whether the cluster must serve even without a spare."""
         self._keeps_its_role = False
-        """With `cluster-fast-failover no`, a primary that restarts in time is not replaced, as in Redis."""
+        """A primary that allows no fast failover, and restarts in time, is not replaced, as in Redis."""
 
     def run(self, kind: str) -> None:
         world = self._world
@@ -154,7 +154,7 @@ class GrayFailure:
 
     def _disable(self, node: Node, *, crashes: bool) -> None:
         self._world.faults.kept_down.add(node)
-        is_awaited = node.view.myself.owns_slots and node.server.config.cluster_fast_failover == "no"
+        is_awaited = node.view.myself.owns_slots and not node.cluster.settings.allows_early_replacement
         self._keeps_its_role = crashes and is_awaited
         self._is_survivable = self._has_votes_without(node) and self._has_copies_without(node)
 

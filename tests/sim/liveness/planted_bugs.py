@@ -9,7 +9,6 @@ from pytest import MonkeyPatch
 
 from shoal.cli.commands import check
 from shoal.cli.diagnosis.finding import Finding
-from shoal.cluster.failover import fast_failover
 from shoal.cluster.health import replica_progress
 from shoal.cluster.settings import Layout
 from shoal.node.runtime.network.heartbeat import Heartbeat
@@ -28,18 +27,6 @@ def count_a_replica_without_progress(patch: MonkeyPatch) -> None:
 @layout_bug("working replicas despite a spare", lasting_fault="crash_loop")
 def take_each_new_sync_for_progress(patch: MonkeyPatch) -> None:
     patch.setattr(replica_progress, "_track_connections", lambda *arguments: None)
-
-
-@bug(
-    "writes fail",
-    lasting_fault="crash_loop",
-    appendonly=True,
-    cluster_fast_failover="auto",
-    needs=lambda options: min(options.replicas) > 0,
-    first_seed=36,
-)
-def await_a_primary_in_a_crash_loop(patch: MonkeyPatch) -> None:
-    patch.setattr(fast_failover, "CRASH_LOOP_EXITS", inf)
 
 
 @layout_bug("was not served for", lasting_fault="hung_disk", appendfsync="always")

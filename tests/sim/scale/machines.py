@@ -20,6 +20,7 @@ from shoal.cluster.slots import SLOT_COUNT
 from shoal.cluster.state.node import Link
 from shoal.cluster.state.positions import StreamPosition
 from shoal.cluster.state.saved import SavedConfig, SavedNode
+from shoal.node.replication.ancestry import Segment
 from tests.sim.harness.scheduler import Scheduler
 from tests.sim.scale.costs import step_ms
 
@@ -35,6 +36,9 @@ class SomeKeys:
 
     def segments(self) -> list:
         return []
+
+    def saved_segments(self) -> list:
+        return [Segment(*self.position())]
 
     def position(self) -> StreamPosition:
         return StreamPosition("0" * 40, 0)

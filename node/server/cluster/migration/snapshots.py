@@ -13,7 +13,7 @@ from __future__ import annotations
 from shoal.cluster.effects import Level
 from shoal.cluster.slot_sets import slots_of
 from shoal.node.server.cluster.migration.job import WAIT, Job, MigrationError, Steps
-from shoal.node.server.persistence.rdb_state import RdbState
+from shoal.node.server.persistence.rdb_state import RdbState, has_only_snapshots
 from shoal.node.server.state.arbiter import DatasetJob
 from shoal.node.server.state.context import ServerContext
 
@@ -29,9 +29,7 @@ class Snapshots:
 
     @property
     def are_needed(self) -> bool:
-        """Whether snapshots are this node's only files: it has `save` rules, and no AOF."""
-        config = self._context.config
-        return bool(config.save) and not config.appendonly
+        return has_only_snapshots(self._context)
 
     def schedule(self) -> None:
         """Request a snapshot without waiting, as a replica does when its primary has ended a migration."""

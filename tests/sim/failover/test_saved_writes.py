@@ -1,0 +1,139 @@
+"""What a primary had on its disk survives a failover that Redis would not have made."""
+
+import pytest
+
+from tests.sim.durable.durable_shard import SNAPSHOTS, shut_down
+from tests.sim.nodes.cluster import Cluster, tag_of
+
+KEY = f"{tag_of(0)}key"
+TIMEOUT_MS = 5000
+
+
+def start(files=SNAPSHOTS):
+    """Return a cluster whose first replica has an old value of the key in its files, and that shard."""
+    cluster = Cluster(0, (1, 0, 0), cluster_node_timeout=TIMEOUT_MS, **files)
+    primary, replica = cluster.shards[0]
+    write(cluster, primary, "old")
+    cluster.ask(replica, "SAVE")
+    return cluster, primary, replica
+
+
+def write(cluster, primary, value):
+    assert cluster.ask_all(primary, [("SET", KEY, value), ("WAIT", 1, 0)]) == ["OK", 1]
+
+
+def value_after_start(cluster, *nodes):
+    for node in nodes:
+        node.start()
+    cluster.run_until(cluster.is_settled, "the shard has one primary")
+    return cluster.ask(cluster.owner_of(0), "GET", KEY)
+
+
+def test_a_successor_that_crashes_at_once_has_the_snapshot_of_its_primary():
+    cluster, primary, replica = start()
+    write(cluster, primary, "new")
+    cluster.ask(primary, "SAVE")
+    primary.kill()
+    cluster.run_until(lambda: replica.server.is_primary, "it takes over", every_ms=1, patience_ms=500)
+    replica.kill()
+    assert value_after_start(cluster, replica, primary) == "new"
+
+
+def test_a_replica_whose_snapshot_is_as_new_takes_over_without_another():
+    cluster, primary, replica = start()
+    write(cluster, primary, "unsaved")
+    saves = replica.server.rdb.saves
+    primary.kill()
+    cluster.run(500)
+    assert replica.server.is_primary and replica.server.rdb.saves == saves
+
+
+def test_a_replica_that_cannot_save_gives_its_primary_the_node_timeout():
+    cluster, primary, replica = start()
+    cluster.ask(replica, "CONFIG", "SET", "save", "")
+    write(cluster, primary, "new")
+    cluster.ask(primary, "SAVE")
+    primary.kill()
+    cluster.run(TIMEOUT_MS - 1000)
+    assert not replica.server.is_primary
+    cluster.run(2000)
+    assert cluster.ask(replica, "GET", KEY) == "new"
+
+
+def test_a_replica_that_is_killed_after_a_clean_stop_loses_nothing():
+    cluster, primary, replica = start()
+    write(cluster, primary, "new")
+    shut_down(cluster, primary)
+    cluster.run(2000)
+    replica.kill()
+    assert value_after_start(cluster, replica, primary) == "new"
+
+
+def test_the_successor_of_a_manual_failover_saves_what_its_primary_had_saved():
+    cluster, primary, replica = start()
+    write(cluster, primary, "new")
+    cluster.ask(primary, "SAVE")
+    cluster.ask(replica, "CLUSTER", "FAILOVER")
+    cluster.run(1000)
+    assert replica.server.is_primary
+    replica.kill()
+    primary.kill()
+    assert value_after_start(cluster, replica, primary) == "new"
+
+
+def test_a_snapshot_that_was_saved_in_a_partition_survives_a_crash():
+    cluster, primary, _ = start()
+    others = cluster.nodes[1:]
+    for node in others:
+        node.pause()
+    cluster.network.cut([primary.host], [node.host for node in others])
+    assert cluster.ask_all(primary, [("SET", KEY, "new"), ("SAVE",)]) == ["OK", "OK"]
+    for socket in cluster.network.sockets_of(primary.host):
+        socket.reset()
+    primary.kill()
+    cluster.network.heal()
+    for node in others:
+        node.resume()
+    cluster.run(1000)
+    assert value_after_start(cluster, primary) == "new"
+
+
+@pytest.mark.parametrize("silent", [slice(1, 2), slice(2, 4)], ids=["replica", "voters"])
+def test_a_save_does_not_wait_while_the_replica_or_the_voters_hear_of_it(silent):
+    cluster, primary, _ = start()
+    cluster.network.cut([primary.host], [node.host for node in cluster.nodes[silent]])
+    began_ms = cluster.scheduler.now
+    assert cluster.ask_all(primary, [("SET", KEY, "new"), ("SAVE",)]) == ["OK", "OK"]
+    assert cluster.scheduler.now - began_ms < 500
+
+
+def test_a_primary_in_a_crash_loop_keeps_the_writes_of_its_aof():
+    cluster, primary, _ = start({"appendonly": True, "appendfsync": "always", "repl_diskless_sync": True})
+    primary._directives["repl_diskless_sync_delay"] = 60
+    for crashes in range(1, 6):
+        primary.kill()
+        cluster.run(100)
+        primary.start()
+        cluster.run_until(lambda: primary.view.state_ok, "it serves again")
+        assert cluster.ask(primary, "INCR", f"{KEY}:crashes") == crashes
+
+
+def test_a_replica_reports_its_full_sync_only_once_its_snapshot_has_it():
+    cluster = Cluster(0, (0, 0, 0), **SNAPSHOTS)
+    primary = cluster.nodes[0]
+    cluster.ask_all(primary, [("SET", f"{KEY}{number}", "value") for number in range(20)])
+    replica = cluster.add_node("10.0.9.9")
+    cluster.ask(replica, "CONFIG", "SET", "rdb-key-save-delay", 50_000)
+    cluster.ask(replica, "CLUSTER", "MEET", *primary.address)
+    cluster.run(1000)
+    cluster.ask(replica, "CLUSTER", "REPLICATE", primary.id)
+    cluster.run_until(lambda: len(replica.server.keyspace), "it has the data", every_ms=1)
+    assert cluster.ask(replica, "ROLE")[3] == "sync"
+    cluster.run_until(
+        lambda: "master_link_status:up" in cluster.ask(replica, "INFO", "replication"), "it reports the sync"
+    )
+    primary.kill()
+    replica.kill()
+    replica.start()
+    cluster.run(500)
+    assert len(replica.server.keyspace) == 20
