@@ -40,7 +40,7 @@ def grant_or_deny_vote(context: Context, sender: Node, header: Header, arrived_o
       announce itself. A vote that is older than the primary's config epoch does not count;
     - no replica of its own may have taken its vote over while it was stopped (see health/leader.py);
     - unless the request is forced, that primary has not been reset to lead another shard;
-    - no slot that the candidate claims has an owner with a greater config epoch;
+    - no slot that the candidate claims has another owner with a greater config epoch;
     - it claims more than the slots that its primary's successor has left out (see dropped_slots.py).
     The vote is saved before it is sent, so a voter that restarts cannot vote twice. A replica that
     votes for a sibling drops its own attempt. Otherwise both could win, in successive epochs.
@@ -115,6 +115,8 @@ def _reason_to_deny(context: Context, sender: Node, header: Header) -> str | Non
     if dropped_slots.were_left_out(context, sender.shard_primary, claimed):
         return "its master has been replaced"
     for owner in view.nodes.values():
+        if owner is sender and is_reelection:
+            continue  # its files are from before its own latest epoch, which is no rival's
         if _defended_slots(context, owner) & claimed and owner.config_epoch > header.config_epoch:
             return f"a slot of {owner.id} has epoch ({owner.config_epoch}) > reqEpoch ({header.config_epoch})"
     return None

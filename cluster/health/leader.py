@@ -183,10 +183,16 @@ def _continue_opening(context: Context) -> None:
             _set_open(context)  # in a mixed cluster, or beside another owner of slots, only the claims decide
             return
         _publish(context)
-    if context.view.is_majority_where(lambda voter: _has_confirmed(context, voter)):
+    is_confirmed = context.view.is_majority_where(lambda voter: _has_confirmed(context, voter))
+    if is_confirmed or not _can_be_voted_out(context):
         _set_open(context)
     else:
         records.announce(context)
+
+
+def _can_be_voted_out(context: Context) -> bool:
+    """Whether the other voters are a majority. If not, any winner gets the record ahead of our own vote."""
+    return context.view.is_majority_where(lambda voter: not voter.is_myself)
 
 
 def _has_confirmed(context: Context, voter: Node) -> bool:

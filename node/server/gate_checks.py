@@ -360,16 +360,14 @@ class GateChecks:
     def hold_first_write(self, session: Session, entry: CommandEntry, argv: Arguments, flags: int) -> bool:
         """Block a write until the shard's record is open, and have the cluster open it.
 
-        While the cluster is down, only commands without keys get here, and no majority may be left to open
-        the record. A replica that later took over would undo the write, so we refuse it after a node timeout.
+        No majority may be left that can save the record. A replica that later took over would undo the write,
+        so we refuse it after a node timeout. While the cluster is down, only commands without keys get here.
         """
         if _is_queued(session, entry):
             return False
         self._context.effects.append(WriteRequested())
-        if self._gates.cluster_ok:
-            return self.hold_until_resumed(session, entry, argv, flags)
         queued = [] if session.transaction is None else [each for each, _ in session.transaction.kinds]
-        if admit_unrecorded(self._context, (entry, *queued)):
+        if not self._gates.cluster_ok and admit_unrecorded(self._context, (entry, *queued)):
             return False
         deadline_ms = session.steady_ms + self._context.config.cluster_node_timeout
         self._blocked.block(

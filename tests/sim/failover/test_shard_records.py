@@ -1,5 +1,6 @@
 """A shard waits for a node only if that was asked to write, and the first write tells a majority."""
 
+from copy import deepcopy
 from functools import partial
 
 import pytest
@@ -283,11 +284,50 @@ def test_the_first_write_waits_until_a_voter_can_save_the_open_record():
         node.nodes_conf.error = OSError(28, "No space left on device")
     replies = []
     cluster.connect(primary).exchange([("SET", KEY, "new")], replies.extend)
-    cluster.run(1000)
+    cluster.run(NODE_TIMEOUT_MS // 2)
     assert not replies and primary.cluster.machine.awaited_voters
     voters[0].nodes_conf.error = None
     cluster.run_until(lambda: replies, "the write runs")
     assert replies == ["OK"]
+
+
+def test_a_first_write_that_no_voter_can_record_is_refused_after_a_node_timeout():
+    cluster, primary, _, voters = restart_idle(SNAPSHOTS)
+    for node in voters:
+        node.nodes_conf.error = OSError(28, "No space left on device")
+    began_ms = cluster.scheduler.now
+    assert str(*cluster.ask_all(primary, [("SET", KEY, "new")])).startswith("CLUSTERDOWN")
+    assert cluster.scheduler.now - began_ms < 2 * NODE_TIMEOUT_MS
+    assert cluster.ask(primary, "GET", KEY) == "old"
+
+
+def test_a_primary_that_no_majority_can_replace_needs_none_for_its_first_write():
+    cluster = Cluster(1, (1, 0), **SNAPSHOTS)
+    primary, _, other = cluster.nodes
+    cluster.ask(primary, "SET", KEY, "old")
+    other.nodes_conf.error = OSError(28, "No space left on device")
+    shut_down(cluster, primary)
+    primary.start()
+    cluster.run_until(lambda: primary.view.state_ok, "it serves")
+    assert cluster.ask(primary, "SET", KEY, "new", "GET") == "old"
+
+
+def test_a_shard_that_is_restored_from_before_two_failovers_takes_writes():
+    cluster, primary, replica, _ = start(SNAPSHOTS)
+    shard = replica, primary
+    for node in shard:
+        cluster.ask(node, "SAVE")
+    backups = [deepcopy(node.storage.files) for node in shard]
+    for node in shard:
+        cluster.ask(node, "CLUSTER", "FAILOVER")
+        cluster.run(3 * NODE_TIMEOUT_MS)
+        assert cluster.ask(node, "SET", KEY, "later") == "OK"
+    stop_in_turn(cluster, *shard)
+    for node, files in zip(shard, backups, strict=True):
+        node.storage.files = files
+        node.start()
+    cluster.run(5 * NODE_TIMEOUT_MS)
+    assert cluster.ask(primary, "SET", KEY, "new", "GET") == "old"
 
 
 @pytest.mark.parametrize("is_heard", [True, False])
