@@ -258,6 +258,7 @@ def _on_ping(
     pings.send_first_extensions(context, sender)
     own_role.recognize_successor(context, sender, message.extensions.shard_id)
     ownership.inherit_slots(context, sender)
+    ownership.leave_shared_shard_id(context, sender, header)
     data_age.learn_catch_up_offset(context, sender, header)
     election.update_rank(context)
 

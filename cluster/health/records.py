@@ -65,7 +65,7 @@ def has_later_election(view: ClusterView, primary: Node) -> bool:
     if record is None or record.may_be_replaced_by(primary.id, primary.config_epoch):
         return False
     writer = view.nodes.get(record.leader)
-    return writer is None or writer is primary or not writer.owns_slots
+    return writer is None or writer is primary or not (writer.owns_slots and writer.is_in_shard_of(primary))
 
 
 def may_have_lost_vote(view: ClusterView, voter: Node) -> bool:

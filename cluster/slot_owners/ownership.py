@@ -11,7 +11,7 @@ from collections.abc import Iterable
 from shoal.cluster.bus.extensions import MalformedPacket, node_id
 from shoal.cluster.bus.messages import Header, Update
 from shoal.cluster.effects import Level
-from shoal.cluster.health import cluster_state, data_age
+from shoal.cluster.health import cluster_state, data_age, records
 from shoal.cluster.membership import failure_detection, gossip
 from shoal.cluster.slot_owners import (
     claim_order,
@@ -95,6 +95,29 @@ def inherit_slots(context: SlotContext, sender: Node) -> None:
     epoch = me.config_epoch if sender is promotion.predecessor else promotion.epoch
     if sender.owns_slots and sender.config_epoch < epoch and sender.is_in_shard_of(me):
         inherit(context, sender.slot_bits)
+
+
+def leave_shared_shard_id(context: SlotContext, sender: Node, header: Header) -> None:
+    """Take a new shard ID if an older primary has ours, and we have not replaced it.
+
+    How it arises: a Redis replica keeps its shard ID when it is reset, and then starts a shard of its own.
+    Why it matters: both shards would have one record, which only we could write. A replica of the other
+    primary would not learn that it lacks writes, and take over after a clean stop.
+    The rule: once each has slots that the other does not claim, the primary with the greater epoch leaves.
+    The other is then outranked by our old record, and replaces it after a re-election.
+    """
+    me = context.myself
+    view = context.view
+    if not (sender.is_in_shard_of(me) and sender.owns_slots and me.owns_slots):
+        return
+    if sender.config_epoch >= me.config_epoch or bitmap_to_bits(header.slots) & me.slot_bits:
+        return
+    if view.handoffs or view.migrating or view.importing or context.is_durable or records.is_mixed(view):
+        return
+    context.log(Level.NOTICE, f"Taking a new shard ID, because primary {sender.id} has the same one.")
+    me.shard_id = context.random_id()
+    context.changed(announce=True)
+    context.persist(fsync=True)
 
 
 def inherit(context: Context, slots: int) -> None:

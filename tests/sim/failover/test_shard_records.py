@@ -409,3 +409,22 @@ def test_a_running_replica_that_has_missed_a_whole_run_of_its_primary_waits():
         voter.start()
     cluster.run(30_000)
     assert serving(cluster) == []
+
+
+def test_a_clean_stop_is_recorded_although_two_primaries_had_one_shard_id():
+    cluster, primary, replica, (other, _) = start(SNAPSHOTS)
+    shared, own = primary.view.myself.shard_id, other.view.myself.shard_id
+    shut_down(cluster, *cluster.nodes)
+    for node in cluster.nodes:  # as Redis leaves it after a reset
+        file = node.storage.files["nodes.conf"]
+        file.data[:] = file.data.replace(f"shard-id={own}".encode(), f"shard-id={shared}".encode())
+        node.start()
+    cluster.run(5 * NODE_TIMEOUT_MS)
+    assert cluster.ask(other, "FLUSHALL") == "OK"
+    cut_replication(cluster, primary, replica)
+    assert cluster.ask(primary, "SET", KEY, "new") == "OK"
+    cluster.ask(primary, "CONFIG", "SET", "shutdown-timeout", 0)
+    shut_down(cluster, primary)
+    cluster.run(5 * NODE_TIMEOUT_MS)
+    assert not replica.server.is_primary
+    assert other.view.myself.shard_id != shared
