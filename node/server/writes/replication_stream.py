@@ -224,8 +224,11 @@ class ReplicationStream:
     # --- acknowledgments --------------------------------------------------------------------------
 
     def ask_for_acks(self) -> None:
-        """Make replicas acknowledge now instead of within a second. Asks only once per offset."""
-        if self.attached and not self.is_frozen and self._acks_requested_at != self.history.offset:
+        """Make replicas acknowledge now instead of within a second. Asks only once per offset.
+
+        A replica that is reconnecting finds the request in the backlog.
+        """
+        if self.is_recording and not self.is_frozen and self._acks_requested_at != self.history.offset:
             self.forward_idle(GETACK)
             self._acks_requested_at = self.history.offset
 

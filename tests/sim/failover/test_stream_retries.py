@@ -52,3 +52,10 @@ def test_the_state_moves_to_another_shard_and_its_replica(is_atomic, others):
     cluster.run(1000)
     replies = cluster.ask_all(fail_over(cluster, target), [ADD, ("XPENDING", KEY, "g", "-", "+", 9)])
     assert replies == [entry_id, [[entry_id, "", -1, 0]]]
+
+
+def test_wait_hears_at_once_from_a_replica_that_is_reconnecting():
+    cluster = Cluster(0, (1,))
+    primary, _ = cluster.nodes
+    commands = [("CLIENT", "KILL", "TYPE", "replica"), ("SET", "lock", "taken"), ("WAIT", 1, 500)]
+    assert cluster.ask_all(primary, commands) == [1, "OK", 1]
