@@ -21,6 +21,7 @@ from shoal.cli.migration.plan_runner import move_slots, report_dry_run
 from shoal.cli.migration.preparation import require_movable, resumed_moves
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Client, Credentials, connected
+from shoal.cli.settings.no_failover import without_failover
 from shoal.cli.tasks import POLL_SECONDS, for_each
 from shoal.cli.topology import planned
 from shoal.cli.topology.conditions import possible_winners, reported_conditions
@@ -134,18 +135,8 @@ async def _remove_drained(cluster: Cluster, node: LiveNode, printer: Printer, *,
     # The cluster has no connection to a node that the seed has forgotten.
     async with connected(node.address, cluster.credentials) as link:
         earlier_loss = recent_loss(await read_info(link, "replication"))
-        was_replica = not node.entry.is_primary  # a drained primary has handed over all its keys
-        node = await _read_drained(link, node.id)
-        await _check_owes_nothing(cluster, node, printer, force=force)
-        if was_replica:
-            await _require_synced(link, printer, force=force)
-        await _reassign_replicas(cluster, node, printer)
-        try:
-            await _forget(cluster, node.id, printer)
-        except ReplyError:  # a node refuses to forget its primary
-            await _check_not_promoted(link, node, cluster.view)
-            raise
-        await _check_not_promoted(link, node, cluster.view)
+        async with without_failover(link, node.id, cluster.credentials):
+            await _check_and_forget(cluster, link, node, printer, force=force)
         await _reset(link, printer)
         # No tool will ask this node again.
         report = recent_loss(await read_info(link, "replication"))
@@ -155,6 +146,24 @@ async def _remove_drained(cluster: Cluster, node: LiveNode, printer: Printer, *,
             )
         elif report:
             printer.line(f"Before this removal, node {node.address} has reported that it {report}.")
+
+
+async def _check_and_forget(
+    cluster: Cluster, link: Client, node: LiveNode, printer: Printer, *, force: bool
+) -> None:
+    """Make the other nodes forget this one. An election after the checks would cost the winner's writes."""
+    was_replica = not node.entry.is_primary  # a drained primary has handed over all its keys
+    node = await _read_drained(link, node.id)
+    await _check_owes_nothing(cluster, node, printer, force=force)
+    if was_replica:
+        await _require_synced(link, printer, force=force)
+    await _reassign_replicas(cluster, node, printer)
+    try:
+        await _forget(cluster, node.id, printer)
+    except ReplyError:  # a node refuses to forget its primary
+        await _check_not_promoted(link, node, cluster.view)
+        raise
+    await _check_not_promoted(link, node, cluster.view)
 
 
 async def _read_drained(link: Client, node_id: str) -> LiveNode:
@@ -174,7 +183,10 @@ async def _read_drained(link: Client, node_id: str) -> LiveNode:
 
 
 async def _check_not_promoted(link: Client, node: LiveNode, view: Topology) -> None:
-    """Raise CliError if a failover has given the node slots while the others were told to forget it."""
+    """Raise CliError if a failover has given the node slots while the others were told to forget it.
+
+    That takes a manual failover, or a server that refuses the CONFIG of `without_failover`.
+    """
     if (await read_node(link)).entry.ranges:
         others = [each for each in view.nodes if each.id != node.id]
         # The advice names the former primary only as a last resort, because it may just have died.

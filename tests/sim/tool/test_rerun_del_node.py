@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from itertools import count
 
 import pytest
@@ -13,7 +14,8 @@ from tests.sim.tool.reruns import Invocation, check_converges, end_state
 
 
 def state_and_redirects(cluster):
-    return end_state(cluster), [str(cluster.ask_all(node, [("GET", tag_of(0))])) for node in cluster.alive]
+    commands = [("GET", tag_of(0)), ("CONFIG", "GET", "cluster-replica-no-failover")]
+    return end_state(cluster), [str(cluster.ask_all(node, commands)) for node in cluster.alive]
 
 
 def address_of(node):
@@ -44,6 +46,28 @@ def test_the_removal_of_a_replica_converges(spelling):
         return Invocation(cluster, "del-node", [texts.get(spelling, replica.id)], first=seed)
 
     check_converges(prepare, pauses_ms=(20, 2000), describe=state_and_redirects)
+
+
+def test_a_replica_does_not_take_over_between_its_check_and_its_removal():
+    cluster = Cluster(0, (1, 0, 0), appendonly=True, cluster_fast_failover="yes")
+    primary, replica, voter, _ = cluster.nodes
+    cluster.ask_all(primary, [("SET", tag_of(0), "kept"), ("WAIT", 1, 0)])
+    roles = []
+
+    def crash_before_forget(sent):
+        if b"FORGET" in sent and not roles:
+            primary.kill()
+            cluster.run(500)
+            roles.append(replica.view.myself.is_primary)
+            primary.start()
+        return False
+
+    with suppress(CliError):
+        run_tool(cluster, "del-node", replica.id, first=voter, kill_after=crash_before_forget)
+    assert roles == [False]
+    assert cluster.ask(replica, "CONFIG", "GET", "cluster-replica-no-failover")[1] == "no"
+    cluster.run_until(lambda: primary.view.state_ok, "the primary serves again")
+    assert cluster.ask(primary, "GET", tag_of(0)) == "kept"
 
 
 def test_without_the_list_of_forgotten_nodes_the_address_finishes_a_removal():
