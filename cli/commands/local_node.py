@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
+from dataclasses import replace
 from pathlib import Path
 
 from shoal.cli.console.output import Printer
@@ -11,13 +13,14 @@ from shoal.cli.local.membership import claimants_of, read_membership, shard_peer
 from shoal.cli.local.nodes import kill_processes, stop_processes
 from shoal.cli.local.other_servers import container_advice
 from shoal.cli.local.ports import node_at, require_free_ports
-from shoal.cli.local.single_nodes import require_restartable, start_node
+from shoal.cli.local.single_nodes import configured_password, require_restartable, start_node
 from shoal.cli.local.state import LocalCluster, locked, node_directory, require_state
 from shoal.cli.local.unsaved import require_aofs_in_use
 from shoal.cli.network.addresses import LOCAL_HOST, Address
-from shoal.cli.network.client import Credentials, resolve
+from shoal.cli.network.client import Credentials, connected, resolve
 from shoal.cli.supervisor import signals
 from shoal.cli.tasks import until
+from shoal.cli.topology.discovery import read_node
 from shoal.cluster.slots import home_slot
 from shoal.support.processes import ProcessIdentity
 
@@ -52,7 +55,7 @@ async def run_on_node(
         elif not process.is_alive():
             raise _not_running(address, action)
         elif action == "stop":
-            await _stop(directory, process, printer)
+            await _stop(directory, cluster, port, credentials, printer)
         elif action == "kill":
             await kill_processes([process])
         else:
@@ -99,7 +102,7 @@ async def _restart(
     process = cluster.process_of(port)
     if process.is_alive() and not (cluster.standalone or node_directory(directory, port).exists()):
         _require_other_copy(directory, cluster, port)
-    await _stop(directory, process, printer)
+    await _stop(directory, cluster, port, credentials, printer)
     members = read_membership(directory, cluster)
     if port not in members.lost:
         return await start_node(directory, cluster, port, credentials)
@@ -131,9 +134,25 @@ def _is_running(cluster: LocalCluster, port: int) -> bool:
     return process.is_alive() and not process.is_paused()
 
 
-async def _stop(directory: Path, process: ProcessIdentity, printer: Printer) -> None:
-    if await stop_processes(directory, [process]):
+async def _stop(
+    directory: Path, cluster: LocalCluster, port: int, credentials: Credentials, printer: Printer
+) -> None:
+    if not cluster.standalone and _is_running(cluster, port):
+        password = credentials.password or configured_password(directory, port)
+        await _hand_over(Address(cluster.host, port), replace(credentials, password=password))
+    if await stop_processes(directory, [cluster.process_of(port)]):
         printer.error("The node neither stopped nor saved data, and was killed. Unsaved writes are lost.")
+
+
+async def _hand_over(address: Address, credentials: Credentials) -> None:
+    """Have a primary promote a replica and exit, because a plain stop leaves its shard down.
+
+    Success closes the connection. After any other outcome, the signal that follows stops the node.
+    """
+    with suppress(CliError):
+        async with connected(address, credentials) as link:
+            if (await read_node(link)).entry.ranges:
+                await link.call("SHUTDOWN", "FAILOVER")
 
 
 async def _set_paused(process: ProcessIdentity, address: Address, *, is_paused: bool) -> None:

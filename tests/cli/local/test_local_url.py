@@ -125,6 +125,15 @@ def test_the_commands_for_local_clusters_take_the_url(local):
     assert "Stopped 3 nodes" in succeeds("down", url)
 
 
+def test_a_primary_hands_over_before_it_is_stopped_or_restarted(local):
+    url, _ = start(local, "--detach", "--primaries", 2)
+    assert call(url, "SET", "key", "value")
+    assert local.address(1) in succeeds("restart", url)
+    assert local.address(3) in succeeds("stop", url)
+    assert call(url, "GET", "key") == b"value"
+    assert local.address(1) in succeeds("stop", url)
+
+
 def test_the_host_of_a_url_must_be_that_of_the_cluster(local):
     local.succeeds("up", *ALONE, "--plain-port", 0)
     local.succeeds("down")
