@@ -19,12 +19,12 @@ _FILES = ("cacert", "cert", "key")
 
 def choose_tls(options: Namespace) -> TlsOptions | None:
     """Return the command's TLS options, or None for plain TCP."""
-    tls = shared_tls(options)
+    tls = _certificates(options)
     return tls and with_url(tls, url_of(options), getattr(options, "seeds", None) or ())
 
 
-def shared_tls(options: Namespace) -> TlsOptions | None:
-    """Return the TLS options that also apply to a second server. Of a URL, those are only the files.
+def _certificates(options: Namespace) -> TlsOptions | None:
+    """Return the TLS options without a URL's parameters, except for its files.
 
     Any TLS option implies --tls. Without options, a local cluster is reached with its own certificates.
     """

@@ -5,7 +5,7 @@ Each is an option of the first server with a prefix, such as `--from-cacert` or 
 
 from __future__ import annotations
 
-from argparse import ArgumentParser, Namespace
+from argparse import SUPPRESS, ArgumentParser, Namespace
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
@@ -34,7 +34,7 @@ class Sides:
     def add_options(self, parser: ArgumentParser) -> None:
         name = self.name
         group = parser.add_argument_group(
-            f"options for {self.second}", f"Without TLS options of its own, it shares those of {self.first}."
+            f"options for {self.second}", f"It shares no login or TLS option with {self.first}."
         )
         add = group.add_argument
         prefixes = [f"--{name}-", "--cluster-from-"] if name == "from" else [f"--{name}-"]  # as in redis-cli
@@ -42,7 +42,7 @@ class Sides:
         add(*(f"{each}pass" for each in prefixes), metavar="PASSWORD", help="password")
         add(*(f"{each}askpass" for each in prefixes), action="store_true", help="ask for the password")
         add(f"--{name}-timeout", type=positive, metavar="MS", help="its own --timeout")
-        add(f"--{name}-no-tls", action="store_true", help=f"use no TLS, though {self.first} does")
+        add(f"--{name}-no-tls", action="store_true", help=SUPPRESS)  # the default
         add_tls_options(group, f"--{name}-")
         fold_in_usage(parser, group._group_actions, f"--{name}-OPTIONS")
 
@@ -53,7 +53,7 @@ class Sides:
         return replace(credentials, side=self.first, tls=tls)
 
     def second_credentials(self, options: Namespace) -> Credentials:
-        """Build the second server's credentials. It never gets the first one's password."""
+        """Build the second server's credentials. It never gets the first one's login or TLS options."""
         from shoal.cli.logins import complete_login, report_ignored
         from shoal.cli.network.client import CONNECT_TIMEOUT, Credentials
 
@@ -67,7 +67,7 @@ class Sides:
             login.user,
             login.password,
             may_be_user=login.may_be_user,
-            tls=self._second_tls(options, own, url),
+            tls=self._second_tls(own, url),
             connect_timeout=url.parameters.connect_timeout or CONNECT_TIMEOUT,
             side=self.second,
             prefix=f"--{self.name}-",
@@ -84,23 +84,15 @@ class Sides:
             **{name.removeprefix(prefix): value for name, value in given if name.startswith(prefix)}
         )
 
-    def _second_tls(self, options: Namespace, own: Namespace, url: Seeds) -> TlsOptions | None:
+    def _second_tls(self, own: Namespace, url: Seeds) -> TlsOptions | None:
         from shoal.cli.network.tls import TlsOptions
-        from shoal.cli.tls_choice import given_tls, shared_tls, with_url
+        from shoal.cli.tls_choice import given_tls, with_url
 
         prefix = f"--{self.name}-"
         tls = given_tls(own, url)
-        is_own = own.tls or tls != TlsOptions()
+        if not (own.tls or url.tls or tls != TlsOptions()):
+            return None
         if own.no_tls:
-            if is_own or url.tls:
-                asker = "the URL" if url.tls else "an option"
-                raise CliError(f"{asker} of {url.addresses[0]} asks for TLS; leave out {prefix}no-tls")
-            return None
-        if not is_own and (shared := shared_tls(options)):
-            hint = (
-                f". It shares the TLS options of {self.first}, unless you add {prefix}tls or {prefix}no-tls"
-            )
-            tls = replace(shared, hint=hint)
-        elif not is_own and not url.tls:
-            return None
+            asker = "the URL" if url.tls else "an option"
+            raise CliError(f"{asker} of {url.addresses[0]} asks for TLS; leave out {prefix}no-tls")
         return replace(with_url(tls, url, url.addresses), prefix=prefix)

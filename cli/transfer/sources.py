@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Mapping
-from contextlib import aclosing, asynccontextmanager
+from contextlib import aclosing, asynccontextmanager, suppress
+from dataclasses import replace
 
 from shoal.cli.errors import CliError, ConnectionLostError, ReplyError
 from shoal.cli.network.addresses import Address
@@ -47,6 +48,13 @@ async def read_identity(node: Client) -> dict[str, str]:
     if all(isinstance(reply, ReplyError) and reply.code != "NOPERM" for reply in replies):
         replies = await node.call_many([("INFO",)])  # it may know no sections
     return {name: value for reply in replies for name, value in parse_info_reply(reply).items()}
+
+
+def describe_stale_replica(address: Address, info: Mapping[str, str]) -> str:
+    """Return a sentence if a server's INFO shows a replica without a link to its primary."""
+    if info.get("master_link_status") != "down":
+        return ""
+    return f"{address} is a replica out of sync, so its keys may be outdated or incomplete."
 
 
 def _describe_change(old: Mapping[str, str], new: Mapping[str, str]) -> str:
@@ -100,6 +108,7 @@ async def _wait_until_serving(address: Address, credentials: Credentials, timeou
     has_answered = False
     while True:
         try:
+            await _refuse_tls_port(address, credentials)
             async with connected(address, credentials) as link:
                 (reply,) = await link.call_many([("PING",)])
             if not (isinstance(reply, ReplyError) and reply.code in ("BUSY", "LOADING")):
@@ -113,3 +122,14 @@ async def _wait_until_serving(address: Address, credentials: Credentials, timeou
             failure = error
         has_answered = True
         await backoff.wait(failure)
+
+
+async def _refuse_tls_port(address: Address, credentials: Credentials) -> None:
+    """Raise ConnectionLostError if the port expects TLS, before a password travels there in plain text.
+
+    With two sides, it is easy to give the TLS options for only one.
+    """
+    if credentials.password is not None and credentials.tls is None:
+        with suppress(ReplyError):
+            async with connected(address, replace(credentials, password=None)):
+                pass

@@ -13,6 +13,7 @@ from shoal.cli.errors import CliError
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Credentials, connected
 from shoal.cli.network.tls import TlsOptions
+from tests.cli.copies.stand_in import hang_up, once, stand_in
 from tests.processes.launcher import SHOAL
 from tests.processes.local_cluster import shoal
 from tests.processes.nodes import running_node
@@ -93,8 +94,8 @@ def test_an_import_works_if_only_one_side_has_tls(tmp_path):
     with tls_nodes(tmp_path, authority) as (secure,), running_node(tmp_path / "plain") as plain:
         url = f"rediss://{secure.address}?{files}"
         plain.ask("SET", "key", "value")
-        output("import", url, "--from", plain.address, "--from-no-tls")
-        assert plain.ask("DBSIZE") == 0
+        output("import", url, "--from", plain.address)
+        plain.ask("FLUSHALL")
         assert "only in A" in shoal("compare", url, plain.address, "--b-no-tls").stdout
         assert "only in B" in shoal("compare", plain.address, url).stdout
         output("import", plain.address, "--from", url)
@@ -126,7 +127,8 @@ def test_each_side_has_its_own_tls_options_and_its_own_advice(tmp_path):
         output(*copy, f"{url}?ssl_cert_reqs=none")
         output(*copy, secure.address, "--from-cacert", authority.ca)
         output("compare", plain.address, url, "--b-insecure")
-        assert "--b-no-tls" in shoal("compare", url, plain.address, "--insecure").stderr
+        output("compare", url, plain.address, "--insecure")
+        assert "TLS with side B" in shoal("compare", f"{url}/0", f"{url}/1", "--insecure").stderr
         assert "TLS with side B" in shoal("compare", f"{url}/0?ssl_cert_reqs=none", f"{url}/1").stderr
         named = f"{url}?ssl_ca_certs={authority.ca}&ssl_check_hostname=true"
         assert "Hostname mismatch" in shoal("info", named, "--sni", "any.name").stderr
@@ -149,3 +151,12 @@ def test_nodes_that_are_listed_by_ip_address_are_verified_against_the_seeds_name
         output("import", to.address, "--from", url, "--copy")
         assert to.ask("DBSIZE") == 2
         assert "with --sni" in shoal("check", f"rediss://{first.address}").stderr
+
+
+def test_a_password_is_not_sent_in_plain_text_to_a_port_that_hangs_up_as_a_tls_port_does(tmp_path):
+    with (
+        running_node(tmp_path) as node,
+        stand_in(node, once("PING", hang_up), logins := once("AUTH", hang_up)) as port,
+    ):
+        done = shoal("import", node.address, "--from", port, "--from-pass", "secret")
+    assert ("add --from-tls" in done.stderr, logins.seen) == (True, [])
