@@ -40,7 +40,7 @@ work with any cluster:
   failover    promote a replica
   backup      save a snapshot of each primary
   restore     load a backup
-  import      move or copy the keys of another server or cluster
+  import      copy the keys of another server or cluster
 
 ask a question:
   ls          which servers exist on this machine?

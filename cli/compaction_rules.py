@@ -6,9 +6,8 @@ So the missing rules are created after the keys are copied.
 
 from __future__ import annotations
 
-import shlex
-from collections.abc import Callable, Container, Iterable, Iterator
-from contextlib import AbstractAsyncContextManager, contextmanager, nullcontext
+from collections.abc import Callable, Container, Iterable
+from contextlib import AbstractAsyncContextManager, nullcontext
 from typing import NamedTuple
 
 from shoal.cli.console.output import Printer, text_of
@@ -68,18 +67,6 @@ async def read_compaction_rules(source: Router, selection: Selection = ALL_KEYS)
     return rules
 
 
-@contextmanager
-def printed_if_interrupted(rules: Iterable[Rule], printer: Printer) -> Iterator[None]:
-    """Print the rules if the block fails. The source forgets one when MIGRATE has moved one of its keys."""
-    try:
-        yield
-    except BaseException:
-        for rule in rules:
-            words = [text_of(word) if isinstance(word, bytes) else str(word) for word in rule.command()]
-            printer.warning(f"After the import is complete, send: {shlex.join(words)}")
-        raise
-
-
 def linked_keys(rules: Iterable[Rule]) -> list[list[bytes]]:
     """Group each series with those that its rules feed."""
     groups: dict[bytes, list[bytes]] = {}
@@ -94,6 +81,8 @@ class CompactionRuleCopier:
     def __init__(self, cluster: Cluster) -> None:
         self._cluster = cluster
         self._created = 0
+        self._late: list[Rule] = []
+        """The rules that were created on a series with samples."""
         self.failures: dict[Rule, str] = {}
 
     async def copy(
@@ -112,19 +101,26 @@ class CompactionRuleCopier:
                 continue
             target = self._cluster.key_connection(owners[key_slot(rule.source)][0])
             try:
-                present = _rules_in(rule.source, await target.call("TS.INFO", rule.source))
+                info = await target.call("TS.INFO", rule.source)
+                present = _rules_in(rule.source, info)
                 if all(each.destination != rule.destination for each in present):
                     async with changing([rule.source, rule.destination]):
                         await target.call(*rule.command())
                     self._created += 1
+                    if _field(info, "totalSamples"):
+                        self._late.append(rule)
             except ReplyError as error:
                 self.failures[rule] = str(error)
 
-    def report(self, printer: Printer) -> None:
+    def report(self, printer: Printer, *, force: bool = False) -> None:
         """Print how many rules were created, and which ones the cluster refused."""
         if self._created:
-            printer.warning(
-                f"Created {count(self._created, 'compaction rule')}. Open buckets count only later samples."
+            printer.line(f"Created {count(self._created, 'compaction rule')}.")
+        if self._late:
+            printer.loss(
+                f"The open bucket of {count(len(self._late), 'compaction rule')} will count only later "
+                f"samples, such as that of {self._late[0]}.",
+                is_accepted=force,
             )
         if self.failures:
             some = ", ".join(map(str, list(self.failures)[:_NAMED]))
@@ -133,10 +129,14 @@ class CompactionRuleCopier:
             printer.error(f"Left out {amount}, such as {some} ({reason})")
 
 
+def _field(info: Reply, wanted: str) -> Reply:
+    fields = zip(info[::2], info[1::2], strict=False) if isinstance(info, list) else ()
+    return next((value for name, value in fields if name in (wanted, wanted.encode())), None)
+
+
 def _rules_in(key: bytes, info: Reply) -> list[Rule]:
     """Extract the compaction rules from a reply to TS.INFO."""
-    fields = zip(info[::2], info[1::2], strict=False) if isinstance(info, list) else ()
-    listed = next((value for name, value in fields if name in ("rules", b"rules")), None)
+    listed = _field(info, "rules")
     if not isinstance(listed, list):
         return []
     rules = []

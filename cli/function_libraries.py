@@ -5,25 +5,44 @@ from __future__ import annotations
 from shoal.cli.console.output import Printer, text_of
 from shoal.cli.console.wording import count
 from shoal.cli.errors import ReplyError
+from shoal.cli.network.client import Client
 from shoal.cli.settings.libraries import send_library
 from shoal.cli.settings.reading import read_libraries, reason_of
-from shoal.cli.topology.discovery import Cluster
+from shoal.cli.topology.discovery import Cluster, read_info
+from shoal.cli.transfer.retries import raise_outage
 from shoal.cli.transfer.router import Router
 
 _CONFLICT = "the target has another of that name; run again with --replace to overwrite it"
 
 
-async def copy_libraries(source: Router, cluster: Cluster, printer: Printer, *, replace: bool) -> bool:
-    """Copy the source's function libraries to the cluster.
+async def list_libraries(side: Router) -> dict[bytes, bytes]:
+    """Return the code of the libraries that any primary has. Raises ReplyError if one may hide some."""
+    listed = await side.on_primaries(_list_on_node)
+    return {name: code for libraries in listed.values() for name, code in libraries.items()}
 
-    Returns False if one is left out. The source keeps them, because all its databases share them.
-    """
+
+async def _list_on_node(node: Client) -> dict[bytes, bytes]:
     try:
-        libraries = await source.on_any_primary(read_libraries)
+        return await read_libraries(node)
     except ReplyError as error:
-        if error.code == "NOPERM":  # any other error means a server without functions
-            printer.warning(f"Any function libraries of {source.cluster.seed} are left out: {error}")
-        return True
+        raise_outage(error)
+        number = (await read_info(node, "memory")).get("number_of_libraries")
+        lacks_functions = number is None and error.code != "NOPERM"
+        if number == "0" or lacks_functions:
+            return {}
+        raise
+
+
+async def copy_libraries(
+    source: Router, cluster: Cluster, printer: Printer, *, replace: bool, force: bool
+) -> None:
+    """Copy the source's function libraries to the cluster, and report those that are left out."""
+    try:
+        libraries = await list_libraries(source)
+    except ReplyError as error:
+        text = f"Any function libraries of {source.cluster.seed} are left out: {error}."
+        printer.loss(f"{text} Allow FUNCTION LIST, or accept this with --force.", is_accepted=force)
+        return
     copied = 0
     for name, code in libraries.items():
         try:
@@ -37,7 +56,6 @@ async def copy_libraries(source: Router, cluster: Cluster, printer: Printer, *, 
             printer.error(f"The function library {text_of(name)} is left out: {reason}")
     if copied:
         printer.line(f"Copied {count(copied, 'function library')}.")
-    return copied == len(libraries)
 
 
 async def load_library(

@@ -63,7 +63,9 @@ def parse_arguments(parser: SubcommandParser, arguments: Sequence[str]) -> argpa
         return parser.parse(arguments)
     flags, command = split_arguments(parser.find("cli"), arguments[1:])
     if "--cluster" in flags:
-        return parser.parse(cluster_command([*flags, *command]), as_redis_cli=True)
+        options = parser.parse(cluster_command([*flags, *command]), as_redis_cli=True)
+        options.as_redis_cli = True
+        return options
     options = parser.parse(["cli", *flags], as_redis_cli=True)
     options.argv = command
     return options

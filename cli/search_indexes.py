@@ -6,8 +6,8 @@ SKIPINITIALSCAN sees only later writes.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-from contextlib import aclosing, suppress
+from collections.abc import AsyncIterator, Iterable
+from contextlib import AsyncExitStack, aclosing, asynccontextmanager, suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import NamedTuple, TypeAlias
@@ -22,7 +22,7 @@ from shoal.cli.network.client import Client, Credentials, connected
 from shoal.cli.network.replies import Reply
 from shoal.cli.network.snapshot_download import receive_snapshot
 from shoal.cli.snapshot_server import open_snapshot_server
-from shoal.cli.topology.discovery import Cluster, expect_list
+from shoal.cli.topology.discovery import Cluster, expect_list, read_info
 from shoal.cli.transfer.retries import raise_outage
 
 _CREATE = b"FT.CREATE"
@@ -76,6 +76,17 @@ async def databases_with_definitions(link: Client) -> list[int]:
     return [each for each in numbers if isinstance(each, int)] if isinstance(numbers, list) else []
 
 
+async def list_indexes(node: Client) -> list[Name]:
+    """Name the indexes of the selected database. Raises ReplyError if the server may hide some."""
+    (listed,) = await node.call_many([("FT._LIST",)])
+    raise_outage(listed)
+    if isinstance(listed, ReplyError) and listed.code == "NOPERM":
+        info = await read_info(node, "search")
+        if info.get("search_number_of_indexes") != "0":
+            raise listed
+    return _index_names(listed) if isinstance(listed, list) else []
+
+
 def _in_database(definitions: Definitions, database: int) -> Definitions:
     return {name._replace(database=database): words for name, words in definitions.items()}
 
@@ -86,11 +97,14 @@ class IndexCopier:
     The methods read the source's selected database, and select `database` in the cluster.
     """
 
-    def __init__(self, cluster: Cluster, printer: Printer, *, replace: bool, dry_run: bool = False) -> None:
+    def __init__(
+        self, cluster: Cluster, printer: Printer, *, replace: bool, dry_run: bool = False, force: bool = False
+    ) -> None:
         self._cluster = cluster
         self._printer = printer
         self._replace = replace
         self._dry_run = dry_run
+        self._force = force
         self._seen: Definitions = {}
         self._copied_words: dict[Name, set[bytes]] = {}
         self._conflicts: set[Name] = set()
@@ -130,7 +144,7 @@ class IndexCopier:
             if not self._dry_run:
                 await target.call("FT._SEPARATE")
         except ReplyError as error:
-            self._failures |= dict.fromkeys(names, f"a database above 0 needs Shoal 0.4 for them: {error}")
+            self._failures |= dict.fromkeys(names, f"only Shoal has them in a database above 0: {error}")
             return None
         return target
 
@@ -193,7 +207,8 @@ class IndexCopier:
         present: Definitions = {}
         if definitions.keys() & listed:
             with suppress(CliError):
-                present = await _read_from_snapshot(target.address, self._cluster.credentials)
+                async with _serve_definitions(target.address, self._cluster.credentials) as link:
+                    present = await read_definitions(link)
         for name, words in definitions.items():
             if present.get(name) == words:
                 continue
@@ -210,14 +225,15 @@ class IndexCopier:
             definitions = await read_definitions(source)
         except ReplyError as error:
             raise_outage(error)
-            definitions = await self._read_from_redis(source, credentials)
+            await self._copy_from_redis(source, credentials, database)
+            return
         await self.copy(definitions, database)
         await self.copy_dictionaries(source, database)
 
     async def copy_dictionaries(self, source: Client, database: int = 0) -> None:
         """Merge the source's spelling dictionaries into the cluster's.
 
-        Only Shoal can list its dictionaries.
+        Only Shoal can list its dictionaries. Those of Redis come with its indexes, from a snapshot.
         """
         (names,) = await source.call_many([("FT._DICTLIST",)])
         if not isinstance(names, list) or self._dry_run:
@@ -237,29 +253,36 @@ class IndexCopier:
             except ReplyError as error:
                 self._failures[name] = str(error)
 
-    async def _read_from_redis(self, source: Client, credentials: Credentials) -> Definitions:
-        """Read a Redis server's index definitions from its snapshot. FT.INFO omits aliases and options."""
-        (listed,) = await source.call_many([("FT._LIST",)])
-        raise_outage(listed)
-        if isinstance(listed, ReplyError) and listed.code == "NOPERM":
-            self.note_missed(f"Any search indexes of {source.address} are left out: {listed}")
-        if not isinstance(listed, list) or not listed:
-            return {}
+    async def _copy_from_redis(self, source: Client, credentials: Credentials, database: int) -> None:
+        """Copy a Redis server's definitions from its snapshot. FT.INFO omits aliases and options."""
+        try:
+            listed = await list_indexes(source)
+        except ReplyError as error:
+            raise_outage(error)
+            text = f"Any search indexes of {source.address} are left out: {error}."
+            self.note_missed(f"{text} Allow FT._LIST, or accept this with --force.")
+            return
+        if not listed:
+            return
         self._printer.step(f"Reading the search indexes from a snapshot of {source.address}")
         reason = "Shoal cannot read this server's format; create them with FT.CREATE"
-        try:
-            definitions = await _read_from_snapshot(source.address, credentials)
-        except CliError as problem:
-            definitions = {}
-            reason = str(problem)
-        if not definitions:
-            self._failures |= dict.fromkeys(_index_names(listed), reason)
-        return definitions
+        async with AsyncExitStack() as stack:
+            try:
+                link = await stack.enter_async_context(_serve_definitions(source.address, credentials))
+                definitions = await read_definitions(link)
+            except CliError as problem:
+                definitions = {}
+                reason = str(problem)
+            if not definitions:
+                self._failures |= dict.fromkeys(listed, reason)
+                return
+            await self.copy(definitions, database)
+            await self.copy_dictionaries(link, database)
 
-    def note_missed(self, warning: str) -> None:
+    def note_missed(self, text: str) -> None:
         """Report a source whose indexes cannot even be listed."""
         self._has_missed_some = True
-        self._printer.warning(warning)
+        self._printer.loss(text, is_accepted=self._force)
 
     @property
     def has_failed(self) -> bool:
@@ -291,8 +314,9 @@ def _listed(names: set[Name]) -> str:
     return ", ".join(sorted(map(str, names))[:_NAMED]) + more
 
 
-async def _read_from_snapshot(source: Address, credentials: Credentials) -> Definitions:
-    """Download the start of a snapshot, and read its index definitions through a temporary server.
+@asynccontextmanager
+async def _serve_definitions(source: Address, credentials: Credentials) -> AsyncIterator[Client]:
+    """Download the start of a snapshot, and yield a link to a temporary server with its definitions.
 
     The definitions precede the keys, so the download ends early.
     """
@@ -306,4 +330,4 @@ async def _read_from_snapshot(source: Address, credentials: Credentials) -> Defi
         start.write(path)
         async with open_snapshot_server() as server:
             await server.load(path)
-            return await read_definitions(server.link)
+            yield server.link

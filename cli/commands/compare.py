@@ -8,14 +8,16 @@ from typing import NamedTuple
 from shoal.cli.console.output import Json, Printer, text_of
 from shoal.cli.console.wording import count
 from shoal.cli.errors import CliError, ReplyError
+from shoal.cli.function_libraries import list_libraries
 from shoal.cli.migration.progress import progress_for
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import CALL_TIMEOUT, Credentials
+from shoal.cli.search_indexes import list_indexes
 from shoal.cli.transfer.coverage import warn_of_no_key
 from shoal.cli.transfer.dataset import Dataset
 from shoal.cli.transfer.scan import count_matching
 from shoal.cli.transfer.selection import Selection
-from shoal.cli.transfer.sources import open_source
+from shoal.cli.transfer.sources import describe_stale_replica, open_source, read_identity
 from shoal.cli.transfer.verifier import Finding, Findings, list_unmatched, verify
 from shoal.cli.values.comparison import Kind
 
@@ -40,8 +42,8 @@ class Side(NamedTuple):
     timeout_ms: int
 
 
-async def run_compare(first: Side, second: Side, printer: Printer, *, patterns: Sequence[bytes]) -> int:
-    """Compare all databases, or the one that the URLs name. Returns 1 if any key differs."""
+async def run_compare(first: Side, second: Side, printer: Printer, *, patterns: Sequence[bytes]) -> None:
+    """Compare all databases, or the one that the URLs name."""
     findings = Findings()
     selection = Selection(tuple(patterns))
     async with (
@@ -58,6 +60,8 @@ async def run_compare(first: Side, second: Side, printer: Printer, *, patterns: 
             raise CliError(f"{first.address} and {second.address} lead to the same data; name two copies")
         # INFO only adds databases: a Sentinel, a proxy or a hosted service may list none.
         pairs = {named[0]: named[-1]} if named else {each: each for each in sorted({0, *sizes_a, *sizes_b})}
+        if not patterns:
+            await _compare_definitions(a, b, printer, is_whole=not named)
         total = 0
         for database in pairs.keys() & sizes_a.keys():
             total += await count_matching(a, database, selection) if patterns else sizes_a[database]
@@ -72,10 +76,42 @@ async def run_compare(first: Side, second: Side, printer: Printer, *, patterns: 
                     await list_unmatched(a, Kind.ONLY_IN_A, selection, findings)
                 else:
                     await list_unmatched(b, Kind.ONLY_IN_B, selection, findings)
+        for side in (a, b):
+            if problem := describe_stale_replica(side.cluster.seed, await side.on_any_primary(read_identity)):
+                printer.error(problem)
     if not findings.compared:
         warn_of_no_key("A or B", printer, has_pattern=bool(patterns))
     _report(findings, printer, shows_databases=not named and any(pairs))
-    return 1 if findings.counts else 0
+
+
+async def _compare_definitions(a: Dataset, b: Dataset, printer: Printer, *, is_whole: bool) -> None:
+    """Compare the function libraries, and the names of the search indexes in database 0.
+
+    Unless the whole servers are compared, B only needs A's libraries, because its databases share them.
+    """
+    found = []
+    for side in (a, b):
+        try:
+            found.append(await _read_definitions(side, with_indexes=is_whole))
+        except ReplyError as error:
+            printer.error(
+                f"Cannot list the function libraries or search indexes of {side.cluster.seed}: {error}. "
+                "To compare only the keys, add --match '*'."
+            )
+            return
+    in_a, in_b = found
+    for name in sorted(in_a.keys() | in_b.keys() if is_whole else in_a):
+        if name not in in_a or name not in in_b:
+            printer.error(f"The {name} is only in {'A' if name in in_a else 'B'}.")
+        elif in_a[name] != in_b[name]:
+            printer.error(f"The {name} has other code.")
+
+
+async def _read_definitions(side: Dataset, *, with_indexes: bool) -> dict[str, bytes]:
+    found = {f"function library {text_of(name)}": code for name, code in (await list_libraries(side)).items()}
+    if with_indexes:
+        found |= {f"search index {name}": b"" for name in await side.on_any_primary(list_indexes)}
+    return found
 
 
 async def _select(side: Dataset, database: int, *, is_required: bool) -> bool:
@@ -106,6 +142,8 @@ def _report(findings: Findings, printer: Printer, *, shows_databases: bool) -> N
         printer.line(f"By kind: {', '.join(kinds)}")
     if total:
         printer.error(f"Found {count(total, 'difference')} in {count(findings.compared, 'key')}.")
+    elif printer.errors:
+        printer.line(f"Compared {count(findings.compared, 'key')}, which are equal.")
     else:
         printer.ok(f"No difference in {count(findings.compared, 'key')}.")
     printer.document(

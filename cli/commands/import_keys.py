@@ -1,4 +1,4 @@
-"""`shoal import`: move or copy keys from a server or a cluster into another one."""
+"""`shoal import`: copy keys from a server or a cluster into another one."""
 
 from __future__ import annotations
 
@@ -15,49 +15,42 @@ from shoal.cli.compaction_rules import (
     Rule,
     UnreadableRulesError,
     linked_keys,
-    printed_if_interrupted,
     read_compaction_rules,
 )
-from shoal.cli.console.output import Printer, text_of
+from shoal.cli.console.output import Printer, refuse_unless_forced, text_of
 from shoal.cli.console.wording import count
 from shoal.cli.errors import CliError, ReplyError
 from shoal.cli.function_libraries import copy_libraries
-from shoal.cli.local.state import default_root
+from shoal.cli.local.state import default_root, make_private
 from shoal.cli.migration.key_mover import MigrateOptions
 from shoal.cli.migration.progress import progress_for
 from shoal.cli.network.addresses import Address
-from shoal.cli.network.client import CALL_TIMEOUT, Client, Credentials
+from shoal.cli.network.client import CALL_TIMEOUT, Credentials
 from shoal.cli.search_indexes import IndexCopier, databases_with_definitions
 from shoal.cli.topology.databases import name_databases
 from shoal.cli.topology.discovery import Cluster
 from shoal.cli.topology.health import check_slots, print_check
 from shoal.cli.topology.liveness import require_readable_owners
-from shoal.cli.topology.standalone import SingleConnection, StandaloneGroup, has_process
-from shoal.cli.transfer.arrivals import Arrivals, open_arrivals, print_result
-from shoal.cli.transfer.conflicts import Conflicts, ConflictSummary, Replace, open_conflicts
+from shoal.cli.topology.standalone import StandaloneGroup, has_process
+from shoal.cli.transfer.arrivals import ArrivalCounts, Arrivals, may_evict, open_arrivals
+from shoal.cli.transfer.conflicts import Conflicts, open_conflicts
 from shoal.cli.transfer.coverage import warn_of_no_key
 from shoal.cli.transfer.dataset import Dataset
-from shoal.cli.transfer.direct_import import (
-    NEEDED_COMMANDS,
-    DirectImporter,
-    MigrateFailedError,
-    allows_reading,
-    may_evict,
-    needs_migrate,
-)
 from shoal.cli.transfer.import_outcome import Outcome
-from shoal.cli.transfer.importer import TARGET_IS_FULL, Importer, Transfer
+from shoal.cli.transfer.importer import Importer, Transfer
 from shoal.cli.transfer.journal import Journal
 from shoal.cli.transfer.journal_files import JournalFiles, find_journals
 from shoal.cli.transfer.key_copier import KeyCopier
 from shoal.cli.transfer.memory_check import MemoryCheck
+from shoal.cli.transfer.move import delete_from_source, require_movable
 from shoal.cli.transfer.orphans import Orphans
 from shoal.cli.transfer.payload_writer import PayloadWriter
-from shoal.cli.transfer.scan import count_matching, scan
+from shoal.cli.transfer.scan import count_matching
 from shoal.cli.transfer.selection import Selection
-from shoal.cli.transfer.sources import open_source, open_target, read_identity
+from shoal.cli.transfer.sources import describe_stale_replica, open_source, open_target, read_identity
 
 _PROBE_TTL_MS = 60_000
+_NO_KEY = -2
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,9 +60,10 @@ class Job:
     source: Dataset
     target: Dataset
     transfers: Sequence[Transfer]
-    options: MigrateOptions
-    copy: bool
-    replace: Replace
+    replace: bool
+    force: bool
+    moves: bool
+    """Whether the source's keys are deleted in the end, as `redis-cli --cluster import` does."""
     journals: JournalFiles
     orphans: Orphans
     rules: CompactionRuleCopier
@@ -92,12 +86,11 @@ async def run_import(
     source_database: int | None,
     target_database: int | None,
     patterns: Sequence[bytes],
-    copy: bool,
+    moves: bool,
     force: bool,
-    overwrite_moved: bool,
     prune: bool,
-) -> int:
-    """Send each key to the owner of its slot, if that has its database. Returns 1 unless all arrived."""
+) -> None:
+    """Send each key to the owner of its slot, if that has its database."""
     async with (
         open_target(seed, credentials, options.timeout_ms) as cluster,
         open_source(source, source_credentials, source_timeout_ms) as origin,
@@ -109,8 +102,10 @@ async def run_import(
         info = await reader.on_any_primary(read_identity)
         await _refuse_same_process(cluster, info)
         _require_writable(cluster, printer)
-        if info.get("master_link_status") == "down":
-            printer.warning(f"{source} is a replica out of sync, so its keys may be outdated or incomplete.")
+        if moves:
+            await require_movable(reader, target)
+        if was_stale := describe_stale_replica(source, info):
+            refuse_unless_forced(printer, [was_stale], "Import from its primary.", force=force)
         indexed = await _find_indexed_databases(reader) if "shoal_version" in info else [0]
         wanted = _choose_databases(source, sizes, indexed, source_database, target_database)
         selection = Selection(tuple(patterns))
@@ -118,22 +113,32 @@ async def run_import(
         journals = await find_journals(_journal_folder(printer), reader, target, selection)
         if source_database is None and target_database is None:
             transfers += await _find_emptied_databases(target, journals, transfers)
-        replace = Replace.chosen_by(replace=options.replace, overwrite_moved=overwrite_moved)
         orphans = Orphans(reader, target, prunes=prune)
         rules = CompactionRuleCopier(cluster)
-        job = Job(reader, target, transfers, options, copy, replace, journals, orphans, rules, printer)
+        job = Job(reader, target, transfers, options.replace, force, moves, journals, orphans, rules, printer)
         await _select(job, transfers[0])
-        await _require_room(job, force=force)
-        has_functions = await copy_libraries(reader, cluster, printer, replace=options.replace)
-        indexes = await _copy_indexes(job, indexed, source_credentials)
-        outcome = await _transfer_keys(job)
-        sizes = await reader.count_keys()
-    for each in transfers:
-        sizes.pop(each.source, None)
+        await _require_room(job)
+        with open_conflicts(target) as conflicts, _open_journals(job) as opened:
+            await _prepare_journals(job, opened)
+            await copy_libraries(reader, cluster, printer, replace=options.replace, force=force)
+            indexes = await _copy_indexes(job, indexed, source_credentials)
+            outcome = await _import_keys(job, opened, conflicts)
+        is_stale = describe_stale_replica(source, await reader.on_any_primary(read_identity))
+        if is_stale and not was_stale:
+            printer.loss(is_stale, is_accepted=force)
+        others = await _count_other_databases(job)
     result = f"Imported {count(outcome.counts.held, 'key')}{indexes.report()}."
-    _report(job, outcome, result, sizes, source_database, target_database)
-    has_definitions = has_functions and not (rules.failures or indexes.has_failed)
-    return 0 if outcome.is_complete and has_definitions else 1
+    _report(job, outcome, result, others, source_database, target_database)
+
+
+async def _count_other_databases(job: Job) -> dict[int, int]:
+    """Count the selected keys in each database of the source that was not imported."""
+    sizes = await job.source.count_keys()
+    for each in job.transfers:
+        sizes.pop(each.source, None)
+    if job.selection.patterns:
+        sizes = {index: await count_matching(job.source, index, job.selection) for index in sizes}
+    return {index: size for index, size in sizes.items() if size}
 
 
 def _report(
@@ -148,20 +153,24 @@ def _report(
     printer = job.printer
     source = job.source.cluster.seed
     cluster = job.target.cluster
-    outcome.report(printer, str(source), _kind_of(cluster))
-    job.rules.report(printer)
+    outcome.report(printer, _kind_of(cluster))
+    job.rules.report(printer, force=job.force)
     if not outcome.has_seen_keys:
         warn_of_no_key(str(source), printer, has_pattern=bool(job.selection.patterns))
-    skipped = {f"db{index}": size for index, size in others.items() if source_database is None}
+    skipped = sum(others.values()) if source_database is None else 0
     if skipped:
         limit = _database_limit(cluster) if target_database is None else "the target's URL names one database"
-        printer.warning(f"{source} has keys in {', '.join(skipped)}; {limit}: these stay.")
-        printer.line(f"{result} Left out {count(sum(skipped.values()), 'key')} of other databases.")
-    else:
-        if others:
-            printer.line(f"{source} keeps {name_databases(others)}, because --from names one database.")
-        print_result(printer, result)
-    printer.document(outcome.fields() | {"skipped_keys": sum(skipped.values())})
+        printer.error(
+            f"{source} has keys in {', '.join(f'db{index}' for index in others)}, but {limit}. "
+            f"To take one database, name it, as in --from redis://{source}/0"
+        )
+        result += f" Left out {count(skipped, 'key')} of other databases."
+    elif others:
+        printer.line(
+            f"{source} keeps {name_databases(others)}. This import is of database {source_database}."
+        )
+    printer.result(result)
+    printer.document(outcome.fields() | {"skipped_keys": skipped})
 
 
 async def _find_possible(
@@ -195,18 +204,18 @@ async def _find_emptied_databases(
     return [Transfer(index, index, 0) for index in sorted(others) if journals.of(index, index).exists()]
 
 
-async def _require_room(job: Job, *, force: bool) -> None:
-    memory_check = MemoryCheck(job.target.cluster, replace=job.replace is not Replace.NONE)
+async def _require_room(job: Job) -> None:
+    memory_check = MemoryCheck(job.target.cluster, replace=job.replace)
     if await memory_check.read_limits():
         for each in job.transfers:
             await job.source.select(each.source)
             await memory_check.measure(job.source, each.target, selection=job.selection)
         await job.source.reload()  # that may have taken long
-    memory_check.require(job.printer, force=force)
+    memory_check.require(job.printer, force=job.force)
 
 
 async def _copy_indexes(job: Job, indexed: Sequence[int], credentials: Credentials) -> IndexCopier:
-    indexes = IndexCopier(job.target.cluster, job.printer, replace=job.options.replace)
+    indexes = IndexCopier(job.target.cluster, job.printer, replace=job.replace, force=job.force)
 
     async def copy(database: int) -> None:
         link = job.source.cluster.key_connection(job.source.owner_of(b""))
@@ -265,138 +274,72 @@ async def _select(job: Job, transfer: Transfer) -> None:
     await job.target.cluster.select(transfer.target)
 
 
-async def _transfer_keys(job: Job) -> Outcome:
-    """Use MIGRATE where it is needed. If it fails, a copy can still take the types that commands can read."""
-    origin = job.source.cluster
-    if not isinstance(origin, SingleConnection):
-        return await _import_keys(job)
-    if not await needs_migrate(job.source, job.target.cluster, copy=job.copy):
-        return await _import_keys(job)
-    try:
-        return await _migrate_keys(job, origin.link)
-    except CliError as problem:
-        has_failed = isinstance(problem.__cause__, MigrateFailedError)
-        if not (has_failed and job.copy and await job.source.on_any_primary(allows_reading)):
-            raise
-        job.printer.line(f"Copying values by their commands, because MIGRATE has failed: {problem}")
-    return await _import_keys(job)
+@contextmanager
+def _open_journals(job: Job) -> Iterator[list[Journal]]:
+    with ExitStack() as stack:
+        yield [
+            stack.enter_context(job.journals.of(each.source, each.target).open()) for each in job.transfers
+        ]
 
 
-async def _import_keys(job: Job) -> Outcome:
-    """Copy or move the keys of all databases, each with a journal from which a rerun resumes.
+async def _prepare_journals(job: Job, journals: Sequence[Journal]) -> None:
+    """Drop what earlier runs recorded about another server, and protect the keys that they have moved."""
+    # A new, empty server at the target's address has deleted nothing.
+    is_empty = any(each.has_earlier_runs for each in journals) and not await job.target.count_keys()
+    for each, journal in zip(job.transfers, journals, strict=True):
+        await job.target.select(each.target)
+        if is_empty:
+            journal.forget_unless_held_by(job.target.incarnations.values())
+        if job.replace and (key := await _find_recreated(job, each, journal)) is not None:
+            loss = (
+                f"Clients have created keys again on the source after their move, such as {text_of(key)}. "
+                "--replace would overwrite the only copies of the moved values."
+            )
+            refuse_unless_forced(job.printer, [loss], "Merge them, and delete the source's.", force=job.force)
 
-    The keys pass through this process. `arrivals` lists those sent, to verify that the target has them.
+
+async def _find_recreated(job: Job, transfer: Transfer, journal: Journal) -> bytes | None:
+    """Return a key that release 0.7 has moved, that both sides have, and that no import has copied since."""
+    await job.source.select(transfer.source)
+    for moved in job.journals.of(transfer.source, transfer.target).moved_keys():
+        keys = job.selection.matching(moved)
+        for side in (job.source, job.target):
+            (ttls,) = await side.call_each(keys, b"PTTL")
+            keys = [key for key in keys if ttls[key] != _NO_KEY]
+        if recreated := set(keys).difference(journal.find(keys)):
+            return min(recreated)
+    return None
+
+
+async def _import_keys(job: Job, journals: Sequence[Journal], conflicts: Conflicts) -> Outcome:
+    """Copy the keys of all databases, each with a journal from which a rerun resumes.
+
+    `arrivals` lists the keys that were sent, to verify that the target has them.
     """
     source, target, printer = job.source, job.target, job.printer
-    if job.replace is not Replace.NONE or not job.copy:
+    if job.replace or job.moves:
         for each in job.transfers:
             await _refuse_shared_keyspace(source, target, each)
     payloads = PayloadWriter(source, target)
-    with (
-        open_arrivals(target) as arrivals,
-        open_conflicts(target) as conflicts,
-        _open_journals(job) as journals,
-    ):
+    with open_arrivals(target) as arrivals:
         importers = []
         for each, journal in zip(job.transfers, journals, strict=True):
+            import_id = job.journals.of(each.source, each.target).import_id
             copier = KeyCopier(
-                payloads,
-                journal,
-                conflicts,
-                printer,
-                import_id=job.journals.of(each.source, each.target).import_id,
-                replace=job.replace,
-                moves=not job.copy,
+                payloads, journal, conflicts, printer, import_id=import_id, replace=job.replace
             )
             importers.append(Importer(each, source, target, journal, copier, arrivals))
             _announce(each, printer)
             if not journal.is_empty:
                 printer.line(f"Resuming the import that {journal.path} records.")
-        await arrivals.begin()
-        await _copy(job, importers, conflicts)
-        outcome = await _finish(job, importers, arrivals)
-        outcome.unsupported = payloads.unsupported
-        await _add_remaining(outcome, job, journals, conflicts)
-    return outcome
-
-
-async def _migrate_keys(job: Job, link: Client) -> Outcome:
-    """Like `_import_keys`, but the source sends the keys itself."""
-    printer = job.printer
-    if job.orphans.prunes:
-        raise CliError(f"--prune needs {NEEDED_COMMANDS}")
-    printer.line(f"Using MIGRATE. To carry the keys itself, the tool needs {NEEDED_COMMANDS}.")
-    for each in job.transfers:
-        _announce(each, printer)
-    copy = job.copy
-    why_kept = ""
-    if not copy and await may_evict(job.target.cluster):
-        copy = True
-        why_kept = f"a move into a cache needs {NEEDED_COMMANDS}."
-    with (
-        open_arrivals(job.target) as arrivals,
-        open_conflicts(job.target) as conflicts,
-        _open_journals(job) as journals,
-        progress_for(printer, "Copying" if copy else "Moving") as progress,
-    ):
-        importer = DirectImporter(
-            link, job.target, arrivals, conflicts, job.options, copy=copy, replace=job.replace
-        )
-        progress.begin(0, sum(each.keys for each in job.transfers))
-        await arrivals.begin()
-        for each, journal in zip(job.transfers, journals, strict=True):
-            await job.source.select(each.source)
-            found = await _read_rules(job)
-            with printed_if_interrupted(() if copy else found, printer):
-                await importer.send(each.target, job.selection, journal, progress)
-                await job.rules.copy(found, conflicts)
-        outcome = Outcome(await arrivals.count(), job.orphans, why_kept)
-        await _add_remaining(outcome, job, journals, conflicts)
-    return outcome
-
-
-@contextmanager
-def _open_journals(job: Job) -> Iterator[list[Journal]]:
-    """Open the journals of all databases. An error in the block gets the advice to resume."""
-    with ExitStack() as stack:
-        journals = [
-            stack.enter_context(job.journals.of(each.source, each.target).open()) for each in job.transfers
-        ]
         try:
-            yield journals
+            await arrivals.begin()
+            await _copy(job, importers, conflicts)
+            counts = await _finish(job, importers, arrivals)
         except CliError as problem:
-            again = _advise_repetition(job, journals).capitalize()
-            advice = f"The keys that have not arrived are still on the source. {again} to resume."
+            advice = "The keys that have not arrived are still on the source. Run this again to resume."
             raise CliError(str(problem), [*problem.details, advice]) from problem
-
-
-def _advise_repetition(job: Job, journals: Sequence[Journal]) -> str:
-    """Advise against overwriting once keys are moved, because the next run may not find the journal."""
-    if job.replace is Replace.NONE or not any(journal.moved for journal in journals):
-        return "run this again"
-    return f"run this again without {'--overwrite-moved' if job.replace is Replace.ALL else '--replace'}"
-
-
-async def _add_remaining(
-    outcome: Outcome, job: Job, journals: Sequence[Journal], conflicts: Conflicts
-) -> None:
-    """Add the conflicts to the outcome, and the selected keys that a move has left on the source."""
-    names_all = job.printer.as_json
-    outcome.conflicts = conflicts.summary(names_all=names_all)
-    outcome.spared = conflicts.summary(names_all=names_all, of_recreated=True)
-    outcome.recopied = ConflictSummary(
-        sum(journal.recopied_keys for journal in journals),
-        sorted(text_of(key) for journal in journals for key in journal.recopied),
-    )
-    outcome.again = _advise_repetition(job, journals)
-    for each, journal in () if job.copy else zip(job.transfers, journals, strict=True):
-        await job.source.select(each.source)
-        await job.target.select(each.target)
-        async with scan(job.source, job.selection) as key_lists:
-            async for keys in key_lists:
-                outcome.left += len(keys)
-                conflicts.add(journal.moved.among(keys), are_recreated=True)
-    outcome.recreated = conflicts.summary(names_all=names_all, of_recreated=True)
+    return Outcome(counts, job.orphans, payloads.unsupported, conflicts.summary(names_all=printer.as_json))
 
 
 def _announce(transfer: Transfer, printer: Printer) -> None:
@@ -420,7 +363,7 @@ async def _refuse_shared_keyspace(source: Dataset, target: Dataset, transfer: Tr
         if not all("run_id" in info for info in infos):
             raise CliError(
                 f"cannot tell whether {target.cluster.seed} is the source itself; allow SET there and PTTL "
-                "on the source for shoal-import:*, or use --copy without --replace"
+                "on the source for shoal-import:*, or only copy, without --replace"
             )
 
 
@@ -433,6 +376,7 @@ def _journal_folder(printer: Printer) -> Path | None:
     try:
         folder = default_root().with_name("shoal-imports")
         folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+        make_private(folder)
         TemporaryFile(dir=folder).close()
     except (CliError, OSError):
         printer.warning(
@@ -445,13 +389,13 @@ def _journal_folder(printer: Printer) -> Path | None:
 
 async def _copy(job: Job, importers: Sequence[Importer], conflicts: Conflicts) -> None:
     """Copy the keys and the compaction rules of all databases."""
-    with progress_for(job.printer, "Copying" if job.copy else "Moving") as progress:
+    with progress_for(job.printer, "Copying") as progress:
         progress.begin(0, sum(importer.transfer.keys for importer in importers))
         for importer in importers:
             await importer.send(job.selection, progress)
-    trusts_scan = job.copy and not await job.target.retry(lambda: may_evict(job.target.cluster))
+    trusts_scan = not any((await job.target.on_primaries(may_evict)).values())
     for importer in importers:
-        await importer.confirm(with_replicas=not job.copy)
+        await importer.confirm()
         importer.list_arrivals(trusts_scan=trusts_scan)
         rules = await _read_rules(job)
         await job.rules.copy(rules, conflicts, importer.changing_copies)
@@ -463,37 +407,26 @@ async def _read_rules(job: Job) -> list[Rule]:
     try:
         return await read_compaction_rules(job.source, job.selection)
     except UnreadableRulesError as problem:
-        if not job.copy:
+        if job.moves:
             raise
-        job.printer.warning(f"The time series may lack their rules: {problem}")
+        job.printer.loss(f"The time series may lack their rules: {problem}", is_accepted=job.force)
         return []
 
 
-async def _finish(job: Job, importers: Sequence[Importer], arrivals: Arrivals) -> Outcome:
+async def _finish(job: Job, importers: Sequence[Importer], arrivals: Arrivals) -> ArrivalCounts:
     """Count what has arrived, delete it from the source in a move, and deal with the orphans."""
     counts = await arrivals.count()
-    why_kept = ""
-    if job.copy:
-        for importer in importers:
-            if counts.deleted:  # the count cannot tell deleted keys from those lost in a crash
-                await importer.check_receivers()
-            importer.journal.finish_copy()
-    elif counts.missing or counts.evicted:
-        why_kept = TARGET_IS_FULL
-    else:
-        job.printer.line("*** Deleting the copied keys from the source")
-        with progress_for(job.printer, "Deleting") as progress:
-            progress.begin(0, counts.held)
-            for importer in importers:
-                await importer.delete_copied(progress)
-                why_kept = why_kept or importer.why_kept
-        if await arrivals.is_evicting():
-            counts = await arrivals.count()
-    has_moved_keys = any(importer.has_moved_keys for importer in importers)
     for importer in importers:
+        if counts.deleted:  # the count cannot tell deleted keys from those lost in a crash
+            await importer.check_receivers()
+        if counts.missing:
+            await importer.forget_evicted()
+        importer.journal.finish_copy()
         await importer.select()
-        await job.orphans.settle(importer.journal, has_moved_keys=has_moved_keys)
-    return Outcome(counts, job.orphans, why_kept)
+        if job.moves:
+            await delete_from_source(importer, job.source, job.target, arrivals, job.selection, job.printer)
+        await job.orphans.settle(importer.journal)
+    return counts
 
 
 def _database_limit(cluster: Cluster) -> str:

@@ -23,8 +23,8 @@ if TYPE_CHECKING:
     from shoal.cli.network.client import Credentials
 
 
-def _add_force(parser: ArgumentParser) -> None:
-    parser.add_argument("--force", action="store_true", help="go on even if the keys seem not to fit")
+def _add_force(parser: ArgumentParser, despite: str = "even if the keys seem not to fit") -> None:
+    parser.add_argument("--force", action="store_true", help=f"go on {despite}")
 
 
 def _add_match(parser: ArgumentParser) -> None:
@@ -43,18 +43,15 @@ class Import(Command):
     name = "import"
     sides: Sides = Sides("the target", "the source", "from")
     reads_database = True
-    summary = "move or copy the keys of a server or a cluster into another one"
+    summary = "copy the keys of a server or a cluster into another one"
     examples = (
-        "  shoal import 7000 --from OLD:6379             moves every database that the target also has\n"
-        "  shoal import 7000 --from OLD:6379 --copy      leaves the keys there as well\n"
-        "  shoal import 7000 --from OLD:6379 --copy --prune    later: sends only changes and deletions\n"
-        "  shoal import 7000 --from STAGING:7000 --copy --match 'user:*'    copies a part of a cluster\n"
-        "  shoal import 7000 --from redis://OLD/2        moves only database 2\n"
-        "  shoal import redis://NEW/1 --from redis://OLD/0      moves only database 0, into database 1\n"
-        "Function libraries and search indexes are copied.\n"
-        "A key the cluster already has is reported and skipped, unless the values are equal or --replace\n"
-        "is given. If the target evicts, the source keeps its keys.\n"
-        "A move needs a stopped application: a write to a moved key would create a second, partial value.\n"
+        "  shoal import 7000 --from OLD:6379             copies all databases\n"
+        "  shoal import 7000 --from OLD:6379 --prune     later: sends only changes and deletions\n"
+        "  shoal import 7000 --from STAGING:7000 --match 'user:*'    copies a part of a cluster\n"
+        "  shoal import redis://NEW/1 --from redis://OLD/0      copies only database 0, into database 1\n"
+        "Function libraries and search indexes are copied too. The source is only read.\n"
+        "If the target has another value for a key, or has deleted its copy, the key is reported and\n"
+        "skipped, unless --replace is given.\n"
         "The keys travel through this tool. To resume an interrupted import, run it again."
     )
 
@@ -68,24 +65,23 @@ class Import(Command):
             metavar="HOST:PORT",
             help="the server or any node with the keys; a number in a URL means only that database",
         )
-        add_option(parser, "copy", action="store_true", help="keep the keys on the source server")
+        add_option(
+            parser, "copy", action="store_true", help="the default, except in shoal cli --cluster import"
+        )
         parser.add_argument(
             "--prune", action="store_true", help="delete earlier copies whose keys have gone from the source"
         )
-        parser.add_argument(
-            "--overwrite-moved",
-            action="store_true",
-            help="also overwrite what an earlier move has brought, and so destroy its only copy",
-        )
         _add_match(parser)
-        _add_force(parser)
+        _add_force(parser, "if the keys seem not to fit, or the source is out of sync or hides definitions")
         add_transfer_options(parser)
+        parser.set_defaults(as_redis_cli=False)
 
     def bind(self, options: Namespace, credentials: Credentials, printer: Printer) -> Work:
         from shoal.cli.commands.import_keys import run_import
 
         url = getattr(options, "from")
         (source,) = url.addresses
+        default_database = 0 if options.as_redis_cli else None
         return bind_options(
             run_import,
             options,
@@ -96,8 +92,9 @@ class Import(Command):
             source=source,
             source_credentials=self.sides.second_credentials(options),
             source_timeout_ms=self.sides.second_timeout_ms(options),
-            source_database=url.database,
+            source_database=default_database if url.database is None else url.database,
             target_database=options.database,
+            moves=options.as_redis_cli and not options.copy,
         )
 
 
@@ -109,8 +106,9 @@ class Compare(Command):
     examples = (
         "  shoal compare OLD:6379 7000                   compares all databases\n"
         "  shoal compare redis://OLD/0 redis://NEW/1 --match 'user:*'\n"
-        "  shoal compare rediss://ada:PASSWORD@OLD:6380 7000 --b-no-tls\n"
+        "  shoal compare rediss://ada:PASSWORD@OLD:6380 7000\n"
         "Checks that each key is on both sides, with the same type, value and TTL. It changes nothing.\n"
+        "Without --match, B must also have A's function libraries.\n"
         "The first address is A, and -a and --user are its login. Both sides may be in use meanwhile."
     )
 

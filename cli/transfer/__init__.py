@@ -9,11 +9,11 @@
 - comparison.py: comparing keys.
 - staging.py, stream_commands.py, without_dump.py: copying with the types' own commands.
 - key_copier.py, key_restorer.py, verifier.py: the sinks of the three commands.
-- importer.py: the steps of an import. key_writer.py and source_deletion.py change its two sides.
-- journal.py, moved_keys.py, journal_files.py: what imports have copied and moved.
+- importer.py: the steps of an import. key_writer.py writes its keys.
+- journal.py, journal_files.py: what imports have copied.
 - change_filter.py, copy_digests.py, lineage.py, orphans.py: what has changed or gone since an earlier run.
 - conflicts.py, scratch.py: the keys that it has left out, on disk. import_outcome.py: its report.
-- direct_import.py: an import with MIGRATE, for users with few permissions.
+- deletion.py: deleting unchanged keys. move.py: the last step of `shoal cli --cluster import`.
 - memory_check.py, arrivals.py: whether the keys will fit, and which ones arrived.
 
 This package may import `migration`, `values`, `topology`, `network` and `console`.

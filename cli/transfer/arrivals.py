@@ -51,16 +51,16 @@ class ArrivalCounts:
     def sent(self) -> int:
         return self.held + self.missing + self.deleted
 
-    def report(self, printer: Printer, again: str = "run this again") -> None:
+    def report(self, printer: Printer) -> None:
         if self.missing:
             printer.error(
                 f"The target lacks {count(self.missing, 'key')} of the {self.held + self.missing} that it "
-                f"got, because it evicts. Raise its maxmemory, and {again}."
+                f"got, because it evicts. Raise its maxmemory, and run this again."
             )
         elif self.evicted:
-            printer.warning(f"The target evicted {count(self.evicted, 'other key')} meanwhile.")
+            printer.error(f"The target evicted {count(self.evicted, 'other key')} meanwhile.")
         if self.deleted:
-            printer.warning(f"{count(self.deleted, 'key')} arrived, but went again without an eviction.")
+            printer.error(f"{count(self.deleted, 'key')} arrived, but went again without an eviction.")
 
     def fields(self) -> dict[str, Json]:
         return {"missing_keys": self.missing, "evicted_keys": self.evicted}
@@ -201,6 +201,14 @@ async def _wait_for_room(node: Client) -> None:
             idle_polls = 0 if memory.used < least else idle_polls + 1
             least = min(least, memory.used)
             await trio.sleep(POLL_SECONDS)
+
+
+async def may_evict(node: Client) -> bool:
+    """Whether a node is a cache, or refuses to say."""
+    try:
+        return (await read_memory(node)).evicts
+    except ReplyError:
+        return True
 
 
 async def _must_evict(node: Client) -> bool:

@@ -54,6 +54,11 @@ def has_digest(payload: bytes, digest: str, now_ms: int) -> bool:
     return 0 < len(string) <= MAX_BYTES and digest in plain_digests(string)
 
 
+def have_all_fields_expired(digest: str, now_ms: int) -> bool:
+    """Whether the copy with this digest was a hash that has since lost all its fields to their TTLs."""
+    return digest.startswith(_FIELDS) and not _unexpired(json.loads(digest.removeprefix(_FIELDS)), now_ms)
+
+
 def _digests_by_expiry(payload: bytes) -> list[tuple[int, str]]:
     from shoal.cli.transfer.conversion import fields_by_expiry  # it loads slowly
 

@@ -1,7 +1,7 @@
 """Record on disk what an import has copied, so that it can be repeated, and its memory does not grow.
 
 A journal has the names and fingerprints of keys, but no values. If it is lost, a key that differs between the
-two servers counts as a conflict.
+two servers counts as a conflict, and one that the target has deleted is copied again.
 
 Entries are appended to a log, one record for a whole batch. Indexing a key costs more than copying it, so the
 log is merged into the table of keys only for a lookup. A copy of new keys never needs one, and a repetition
@@ -12,7 +12,6 @@ from __future__ import annotations
 
 import marshal
 import sqlite3
-import time
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from itertools import compress, count, repeat
 from pathlib import Path
@@ -20,13 +19,12 @@ from typing import Any, NamedTuple
 
 from shoal.cli.transfer.change_filter import ChangeFilter
 from shoal.cli.transfer.lineage import Lineage
-from shoal.cli.transfer.moved_keys import MovedKeys
+from shoal.cli.transfer.router import process_of
 from shoal.cli.values.fingerprints import Fingerprint
 
 _ROWS_AT_ONCE = 900
 """Before version 3.32, SQLite takes at most 999 parameters."""
 _MARSHAL_VERSION = 4
-_KEYS_LISTED = 1000
 _SCHEMA = """
 PRAGMA page_size = 1024;
 PRAGMA secure_delete = OFF;
@@ -78,6 +76,11 @@ class Entry(NamedTuple):
     run: int = 0
     """The last run that found the key on the source. The journal sets it."""
 
+    @property
+    def is_conflict(self) -> bool:
+        """Whether a run has found that the target changed or deleted the copy. See `mark_conflicts`."""
+        return self.run == 0
+
 
 class Record(NamedTuple):
     """The fields of many entries, as one list each. That is much faster to build and to store."""
@@ -115,10 +118,8 @@ class Record(NamedTuple):
 class Journal:
     """The entries of one database. Each change survives a kill of the tool."""
 
-    def __init__(self, database: sqlite3.Connection, moved: MovedKeys, path: Path | None) -> None:
+    def __init__(self, database: sqlite3.Connection, path: Path | None) -> None:
         self._database = database
-        self.moved = moved
-        """A key stays in it until a write or a comparison confirms that both sides have one value."""
         self.path = path
         database.executescript(_SCHEMA)
         if database.execute("PRAGMA user_version").fetchone() == (0,):
@@ -133,10 +134,6 @@ class Journal:
         self._unchanged_incarnations: set[str] = set()
         self.unchanged_keys = 0
         """How many keys those records have. This run has found each of them on the target, or written it."""
-        self.recopied_keys = 0
-        """How many copies of earlier runs had gone from the target before their expiry."""
-        self.recopied: list[bytes] = []
-        """The first of those keys."""
 
     @property
     def is_empty(self) -> bool:
@@ -148,6 +145,20 @@ class Journal:
     def _value(self, query: str, *parameters: object) -> Any:
         row = self._database.execute(query, parameters).fetchone()
         return row and row[0]
+
+    def forget_moved(self, moved: Iterable[list[bytes]]) -> None:
+        """Finish the upgrade from release 0.7, by removing the entries of the keys that it has moved.
+
+        Their copies are the only ones. Without an entry, a key is neither updated nor pruned.
+        """
+        if self._value("PRAGMA user_version") == 1:
+            for keys in moved if self.has_earlier_runs else ():
+                self.remove(keys)
+            self._database.execute("PRAGMA user_version = 2")
+
+    def sync_each_change(self) -> None:
+        """Have later changes survive a power failure too."""
+        self._database.execute("PRAGMA synchronous = FULL")
 
     # --- runs ------------------------------------------------------------------------------------------
 
@@ -162,6 +173,19 @@ class Journal:
     def is_finished_copy(self, run: int) -> bool:
         return bool(self._value("SELECT 1 FROM finished_copies WHERE run = ?", run))
 
+    @property
+    def has_finished_copy(self) -> bool:
+        return self._has_rows("finished_copies")
+
+    def forget_unless_held_by(self, incarnations: Iterable[str]) -> None:
+        """Forget all earlier runs, unless one of these primaries' processes has confirmed a copy."""
+        processes = set(map(process_of, incarnations))
+        if all(processes.isdisjoint(map(process_of, each.incarnations)) for each in self._earlier_records()):
+            with self._database:
+                for table in ("copies", "records", "finished_copies"):
+                    self._database.execute(f"DELETE FROM {table}")
+            self.has_earlier_runs = False
+
     def lineage_of(self, run: int) -> Lineage | None:
         """Return the source's processes at the start of a run, unless a release before 0.7 made it."""
         text = self._value("SELECT lineage FROM runs WHERE run = ?", run)
@@ -170,7 +194,7 @@ class Journal:
     def renew_unchanged(self, changes: ChangeFilter, incarnations: Collection[str]) -> None:
         """Count the earlier entries that match the scanned keys for this run, and index all others.
 
-        An entry matches only if one of these primaries confirmed it.
+        An entry matches only if one of these primaries confirmed it. Call this before the run's first write.
         """
         current = set(incarnations)
         for record in self._earlier_records():
@@ -190,23 +214,19 @@ class Journal:
                 self._database.executemany("UPDATE copies SET run = ?, missed_in_run = 0 WHERE key = ?", rows)
         for position, record, run in self._read_log():
             self._index_changed(position, record, run, changes.may_differ(record.keys))
-        self._unchanged_incarnations = current | self._logged_incarnations
-        self._logged_incarnations.clear()
+        self._unchanged_incarnations = current
         self._changes = changes
         self._unchanged_until = self._value("SELECT max(rowid) FROM records") or 0
 
     def _earlier_records(self) -> Iterator[Record]:
         for entries in self._read_table("1"):
             yield Record.of(*entries)
-        for _, record, run in self._read_log():
-            if run < self.run:
-                yield record
+        for _, record, _ in self._read_log():
+            yield record
 
     def _index_changed(self, position: int, record: Record, run: int, differs: Sequence[int]) -> None:
         changed, unchanged = record.split(list(compress(count(), differs)))
         self.unchanged_keys += len(unchanged.keys)
-        if run == self.run:  # the scan has created these keys
-            self._count_recopied(self._look_up(changed.keys).values())
         with self._database:
             self._index(changed, run)
             if unchanged.keys:
@@ -221,7 +241,7 @@ class Journal:
         record = Record.of(*entries)
         with self._database:
             self._append(record)
-        self._note(record)
+        self._logged_incarnations.update(record.incarnations)
 
     def begin_write(self, pending: Record) -> None:
         """Record keys that are about to be sent. The next call must be `end_write`, or the run must end."""
@@ -233,16 +253,12 @@ class Journal:
         with self._database:
             self._database.execute("DELETE FROM records WHERE rowid = (SELECT max(rowid) FROM records)")
             self._append(written)
-        self._note(written)
+        self._logged_incarnations.update(written.incarnations)
 
     def _append(self, record: Record) -> None:
         if record.keys:
             self._expect(record.keys)
             self._database.execute("INSERT INTO records VALUES (?, ?)", (_encode(record), self.run))
-
-    def _note(self, record: Record) -> None:
-        self._logged_incarnations.update(record.incarnations)
-        self.moved.discard(compress(record.keys, record.incarnations))
 
     def remove(self, keys: Iterable[bytes]) -> None:
         self._change_rows("DELETE FROM copies", list(keys))
@@ -251,17 +267,14 @@ class Journal:
         """Note that these keys have gone from the source. Their entries stay, because their copies do."""
         self._change_rows(f"UPDATE copies SET missed_in_run = {self.run}", list(keys))
 
-    def note_absent(self, keys: Sequence[bytes]) -> None:
-        """Note that the target lacks these keys. Call this before they are written."""
-        if self.has_earlier_runs:
-            self._count_recopied(self.find(keys).values())
+    def mark_conflicts(self, keys: Iterable[bytes]) -> None:
+        """Note that the target has changed or deleted these copies. Keys without an entry get none.
 
-    def _count_recopied(self, entries: Iterable[Entry]) -> None:
-        now_ms = time.time() * 1000
-        confirmed = [entry for entry in entries if entry.incarnation and entry.run < self.run]
-        keys = [entry.key for entry in confirmed if not 0 < entry.target.expiry_ms <= now_ms]
-        self.recopied_keys += len(keys)
-        self.recopied += keys[: _KEYS_LISTED - len(self.recopied)]
+        The entries stay, so that no later run takes a deleted key for a new one. They belong to no run, and
+        match no value.
+        """
+        changes = "run = 0, source_digest = '', target_digest = '', is_adopted = 1"
+        self._change_rows(f"UPDATE copies SET {changes}", list(keys))
 
     def _change_rows(self, statement: str, keys: Sequence[bytes]) -> None:
         if keys:
@@ -314,9 +327,6 @@ class Journal:
         if keys:
             self._expect(keys)
             self._merge_log()
-        return self._look_up(keys)
-
-    def _look_up(self, keys: Sequence[bytes]) -> dict[bytes, Entry]:
         found: dict[bytes, Entry] = {}
         for start in range(0, len(keys), _ROWS_AT_ONCE):
             some = keys[start : start + _ROWS_AT_ONCE]

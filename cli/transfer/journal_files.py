@@ -3,7 +3,7 @@
 A pair of databases has up to three kinds of files, whose names are hashes:
 
 - NAME.sqlite has the entries. NAME stands for one node ID of each side, or a standalone server's run ID.
-- NAME.moved has the moved keys.
+- NAME.moved has the keys that release 0.7 has moved, whose only copies are on the target. It is only read.
 - OTHER.alias contains NAME. A restart changes a run ID, so a standalone server is also known by its address.
 """
 
@@ -21,13 +21,11 @@ from typing import NamedTuple
 from shoal.cli.errors import CliError
 from shoal.cli.topology.standalone import SingleConnection, StandaloneGroup
 from shoal.cli.transfer.journal import Journal
-from shoal.cli.transfer.moved_keys import MovedKeys
 from shoal.cli.transfer.router import Router
 from shoal.cli.transfer.selection import ALL_KEYS, Selection
 from shoal.cli.transfer.sources import read_identity
 
-_LOCK_SECONDS = 60
-"""How long to wait while another import writes its moved keys."""
+_KEYS_AT_ONCE = 2000
 
 
 class _LockedError(CliError):
@@ -74,31 +72,38 @@ class JournalFiles:
         All patterns share one journal. An import that finds it in use keeps one for its own patterns.
         """
         if self.folder is None:
-            with _open_moved(None) as moved, open_journal(None, moved) as journal:
+            with open_journal(None) as journal:
                 yield journal
             return
         shared = self._find_shared(self.folder)
         for alias in self._preferred_paths(self.folder):
             if alias != shared:
                 alias.with_suffix(".alias").write_text(shared.stem)
-        with (
-            _open_moved(shared.with_suffix(".moved")) as moved,
-            self._open_entries(self.folder, shared, moved) as journal,
-        ):
+        with self._open_entries(self.folder, shared) as journal:
+            journal.forget_moved(self.moved_keys())
             yield journal
 
+    def moved_keys(self) -> Iterator[list[bytes]]:
+        """Iterate over the keys that release 0.7 has moved."""
+        path = self.folder and self._find_shared(self.folder).with_suffix(".moved")
+        if path and path.exists() and path.stat().st_size:
+            with _connect(path) as database:
+                rows = database.execute("SELECT key FROM moved")
+                while some := rows.fetchmany(_KEYS_AT_ONCE):
+                    yield [key for (key,) in some]
+
     @contextmanager
-    def _open_entries(self, folder: Path, shared: Path, moved: MovedKeys) -> Iterator[Journal]:
+    def _open_entries(self, folder: Path, shared: Path) -> Iterator[Journal]:
         if not self.selection.patterns:
-            with open_journal(shared, moved) as journal:
+            with open_journal(shared) as journal:
                 yield journal
             return
         own = _first_existing(self._paths(folder, self.source.ids, self.target.ids, self.selection))
         with ExitStack() as files:
-            journal = files.enter_context(open_journal(own, moved))
+            journal = files.enter_context(open_journal(own))
             if journal.is_empty:
                 with suppress(_LockedError):
-                    journal = files.enter_context(open_journal(shared, moved))
+                    journal = files.enter_context(open_journal(shared))
             yield journal
 
     def _find_shared(self, folder: Path) -> Path:
@@ -147,12 +152,12 @@ def _is_in_use(journal: Path) -> bool:
 
 
 @contextmanager
-def open_journal(path: Path | None, moved: MovedKeys) -> Iterator[Journal]:
+def open_journal(path: Path | None) -> Iterator[Journal]:
     """Open and lock a file of entries, and delete it if it ends up empty."""
     is_empty = False
     try:
-        with _connect(path, timeout=0) as database:
-            journal = Journal(database, moved, path)
+        with _connect(path) as database:
+            journal = Journal(database, path)
             try:
                 yield journal
             finally:
@@ -163,15 +168,9 @@ def open_journal(path: Path | None, moved: MovedKeys) -> Iterator[Journal]:
 
 
 @contextmanager
-def _open_moved(path: Path | None) -> Iterator[MovedKeys]:
-    with _connect(path, timeout=_LOCK_SECONDS) as database:
-        yield MovedKeys(database)
-
-
-@contextmanager
-def _connect(path: Path | None, *, timeout: float) -> Iterator[sqlite3.Connection]:
+def _connect(path: Path | None) -> Iterator[sqlite3.Connection]:
     try:
-        with closing(sqlite3.connect(path or "", timeout=timeout)) as database:
+        with closing(sqlite3.connect(path or "", timeout=0)) as database:
             yield database
     except sqlite3.DatabaseError as problem:
         code = getattr(problem, "sqlite_errorcode", 0) & 0xFF  # the other bits have details

@@ -1,15 +1,15 @@
-"""Copy the keys of one database through the tool, and decide about those that the target has already.
+"""Copy the keys of one database through the tool, and decide about those that the target has or has had.
 
 For such a key, the first rule that applies decides:
 
 1. The journal says that this value has arrived, and the target still has it. With `--replace`, only an
    unfinished import counts.
-2. With `--replace`, the key is overwritten, unless it is recreated (see moved_keys.py), or a move finds that
-   only the target has changed it.
-3. The values are equal.
-4. The target still has an earlier copy of ours, which is updated, unless the key is recreated or the
-   source may have lost data since (see lineage.py).
-5. Otherwise, the key is a conflict, and both sides keep their values.
+2. With `--replace`, the key is written.
+3. The values and their expiries are equal.
+4. The target still has an earlier copy of ours, which is updated, unless the source may have lost data since
+   (see lineage.py).
+5. Our copy has expired, or a crash has lost it before the import was finished. The key is written again.
+6. Otherwise, the key is a conflict, and both sides stay as they are.
 
 A value that has changed on the target need not derive from our copy: the target may have been flushed
 between two runs. So it never makes the source's value obsolete.
@@ -24,17 +24,16 @@ from itertools import filterfalse
 
 from shoal.cli.console.output import Printer, text_of
 from shoal.cli.errors import ReplyError
-from shoal.cli.network.client import Command
 from shoal.cli.tasks import with_grace_period
 from shoal.cli.transfer.change_filter import ChangeFilter
 from shoal.cli.transfer.clock import TOLERANCE_MS
 from shoal.cli.transfer.comparison import Comparison
-from shoal.cli.transfer.conflicts import Conflicts, Replace
-from shoal.cli.transfer.copy_digests import copy_digest
+from shoal.cli.transfer.conflicts import Conflicts
+from shoal.cli.transfer.copy_digests import copy_digest, have_all_fields_expired
 from shoal.cli.transfer.dataset import Batch, Dataset, Value
 from shoal.cli.transfer.formats import has_field_ttls
 from shoal.cli.transfer.journal import Entry, Journal
-from shoal.cli.transfer.key_writer import KeyWriter, find_copies, read_in_chunks
+from shoal.cli.transfer.key_writer import KeyWriter, find_copies
 from shoal.cli.transfer.lineage import Lineage
 from shoal.cli.transfer.payload_writer import PayloadWriter
 from shoal.cli.transfer.staging import STAGED_TYPES, CannotStageError, Stager
@@ -43,7 +42,7 @@ from shoal.cli.values.comparison import Kind
 from shoal.cli.values.fingerprints import UNKNOWN, payload_digest
 from shoal.cli.values.hyperloglogs import MAGIC
 
-_FEW_KEYS = 200
+_LOST_DATA = "The source may have been restarted or flushed since the last copy, so no key is updated."
 GRACE_SECONDS = 3.0
 """After Ctrl-C, a batch gets this long to arrive and be recorded."""
 
@@ -63,24 +62,20 @@ class KeyCopier:
         printer: Printer,
         *,
         import_id: str,
-        replace: Replace,
-        moves: bool,
+        replace: bool,
     ) -> None:
         self._source = payloads.source
         self._target = payloads.target
         self._journal = journal
         self._printer = printer
-        self._stager = Stager(self._source, self._target, printer.warning, import_id)
+        self._stager = Stager(self._source, self._target, printer.error, import_id)
         self._unsupported = payloads.unsupported
-        self.replaces = replace is not Replace.NONE
-        self._spares_moved = replace is not Replace.ALL
-        self._moves = moves
+        self.replaces = replace
         self._writer = KeyWriter(payloads, journal, self._stager)
-        self._comparison = Comparison(self._source, self._target)
+        self._comparison = Comparison(self._source, self._target, checks_times=True)
         self._conflicts = conflicts
         self._lineage: tuple[dict[str, str], Lineage] | None = None
         """That of the source, and its primaries' incarnations when it was read."""
-        self._has_warned_of_restart = False
 
     async def send(self, batch: Batch) -> Batch:
         """Create the keys that the target lacks, and return the others."""
@@ -109,48 +104,55 @@ class KeyCopier:
     async def _copy_batch(self, batch: Batch) -> None:
         """Apply this module's rules to the keys of a batch, also to those that are gone."""
         keys = [*batch.keys, *batch.gone]
-        values = batch.values()
-        moved = self._find_moved(keys)
-        present = await self._find_present(keys)
-        entries = self._journal.find(sorted(present - moved))
-        self._forget(set(batch.gone), entries)
-        intact = await self._find_intact(values, entries)
-        absent: list[Value] = []
-        replaced: list[Value] = []
-        doubtful: list[Value] = []
-        arrived: list[Entry] = []
-        for value in values:
-            entry = entries.get(value.key)
-            if value.key not in present:
-                absent.append(value)
-            elif entry and value.key in intact:
-                arrived.append(entry)
-            elif value.key not in moved and self._may_replace(value, entry):
-                replaced.append(value)
-            else:
-                doubtful.append(value)
-        self._journal.put(arrived)
-        self._note_absent([value.key for value in absent])
-        # If the target refuses EXISTS, all keys seem absent.
-        replace = self.replaces and moved.isdisjoint(value.key for value in absent)
-        created = await self._writer.write_all(Batch.of(absent), replace=replace, is_created=True)
-        for value in batch.only(created.existing).values():
-            (replaced if self.replaces and value.key not in moved else doubtful).append(value)
-        await self._writer.write_all(Batch.of(replaced), replace=True, is_created=False)
-        trusted = await self._find_trusted(entries)
-        await self._update(await self._adopt_equal(doubtful, trusted), trusted)
+        entries = self._journal.find(keys)
+        absent = await self._find_absent(keys, entries)
+        copies = {key: entry for key, entry in entries.items() if key not in absent}
+        self._forget(set(batch.gone), copies)
+        deleted = await self._spare_deleted([key for key in batch.payloads if key in absent], entries)
+        values = batch.without(deleted).values()
+        intact = await self._find_intact(values, copies)
+        self._journal.put(copies[value.key] for value in values if value.key in intact)
+        new = Batch.of([value for value in values if value.key in absent])
+        created = await self._writer.write_all(new, replace=self.replaces, is_created=True)
+        taken = [value for value in values if value.key not in absent and value.key not in intact]
+        taken += batch.only(created.existing).values()
+        if self.replaces:
+            await self._writer.write_all(Batch.of(taken), replace=True, is_created=False)
+        else:
+            await self._update(await self._adopt_equal(taken, copies), copies)
 
-    def _note_absent(self, keys: Sequence[bytes]) -> None:
-        if not self.replaces:  # which asks for the target's changes to be undone
-            self._journal.note_absent(keys)
-
-    def _find_moved(self, keys: Sequence[bytes]) -> set[bytes]:
-        """Return the keys that must not be overwritten, because the target has the only copy of a move."""
-        return self._journal.moved.among(keys) if self._spares_moved else set()
-
-    async def _find_present(self, keys: Sequence[bytes]) -> set[bytes]:
+    async def _find_absent(self, keys: Sequence[bytes], entries: Mapping[bytes, Entry]) -> set[bytes]:
+        """Return the keys that the target lacks. If it refuses EXISTS, those without an entry count."""
         (exists,) = await self._target.call_each(keys, b"EXISTS")
-        return {key for key, reply in exists.items() if reply == 1}
+        return {key for key, reply in exists.items() if reply == 0 or (reply != 1 and key not in entries)}
+
+    async def _spare_deleted(self, absent: Sequence[bytes], entries: Mapping[bytes, Entry]) -> set[bytes]:
+        """Record as conflicts those absent keys whose copies the target may have deleted, and return them."""
+        copied = [entries[key] for key in absent if key in entries]
+        if self.replaces or not copied:
+            return set()
+        await self._target.clock.synchronize(copied[0].key)
+        deleted = {entry.key for entry in copied if self._may_be_deleted(entry)}
+        self._add_conflicts(sorted(deleted))
+        return deleted
+
+    def _may_be_deleted(self, entry: Entry) -> bool:
+        """Whether neither an expiry nor an interrupted import explains that a copy has gone."""
+        if entry.is_conflict:
+            return True
+        now_ms = self._target.clock.now_ms() + TOLERANCE_MS
+        expiry_ms = entry.target.expiry_ms or entry.source.expiry_ms  # an old target does not tell its own
+        if 0 < expiry_ms <= now_ms or have_all_fields_expired(entry.target.digest, now_ms):
+            return False
+        if entry.incarnation in self._target.incarnations.values():
+            return True
+        # The primary has restarted or failed over. After a finished import, clients may have used it before.
+        was_never_sent = entry.is_created and not entry.incarnation
+        return self._journal.has_finished_copy and entry.run < self._journal.run and not was_never_sent
+
+    def _add_conflicts(self, keys: Sequence[bytes]) -> None:
+        self._conflicts.add(keys)
+        self._journal.mark_conflicts(keys)
 
     def _forget(self, gone: set[bytes], copies: Mapping[bytes, Entry]) -> None:
         """Drop the keys that have left the source from the journal, but mark those that the target keeps."""
@@ -178,11 +180,6 @@ class KeyCopier:
             self._lineage = self._source.incarnations, await Lineage.read(self._source)
         lineages = {run: self._journal.lineage_of(run) for run in {entry.run for entry in entries.values()}}
         broken = {run for run, then in lineages.items() if then and not self._lineage[1].successors(then)}
-        if broken and not self._has_warned_of_restart:
-            self._has_warned_of_restart = True
-            self._printer.warning(
-                "The source may have been restarted or flushed since the last copy, so no key is updated."
-            )
         return {key: entry for key, entry in entries.items() if entry.run not in broken}
 
     def _has_arrived(self, value: Value, entry: Entry) -> bool:
@@ -197,14 +194,6 @@ class KeyCopier:
         """
         return self.replaces and self._journal.is_finished_copy(entry.run)
 
-    def _may_replace(self, value: Value, entry: Entry | None) -> bool:
-        """Whether `--replace` applies. A move spares a value that a client has written since we sent ours."""
-        if entry and self._moves and not self._starts_over(entry):
-            was_created = entry.is_created and self._source.is_same(entry.source, value.fingerprint)
-            if was_created or self._has_arrived(value, entry):
-                return False
-        return self.replaces
-
     async def _adopt_equal(self, values: Sequence[Value], entries: Mapping[bytes, Entry]) -> list[Value]:
         """Record the keys that are equal on both sides, and return those that differ."""
         incarnations = self._target.incarnations
@@ -212,8 +201,11 @@ class KeyCopier:
         differences = await self._comparison.compare_keys(doubtful)
         # A key that has just vanished on one side is left unconfirmed, so that it is tried again.
         vanished = {key for key, each in differences.items() if each.kind in (Kind.ONLY_IN_A, Kind.ONLY_IN_B)}
-        unconfirmed = (entries.get(key, Entry(key, UNKNOWN, UNKNOWN)) for key in sorted(vanished))
-        self._journal.put(entry._replace(incarnation="") for entry in unconfirmed)
+        absent = [key for key in vanished if differences[key].kind is Kind.ONLY_IN_A]
+        retried = sorted(vanished - await self._spare_deleted(absent, entries))
+        self._journal.put(
+            entries.get(key, Entry(key, UNKNOWN, UNKNOWN))._replace(incarnation="") for key in retried
+        )
         equal = {value.key: value for value in values if value.key not in differences}
         # The doubtful keys were read again. If one has changed, we do not know what the comparison saw.
         reread = [key for key in doubtful if key in equal]
@@ -222,59 +214,17 @@ class KeyCopier:
             value = equal[key]
             if current.payloads.get(key) != value.payload:
                 equal[key] = value._replace(fingerprint=value.fingerprint._replace(digest=UNKNOWN.digest))
-        await self._adopt(list(equal.values()), incarnations, entries)
+        await self._writer.adopt(list(equal.values()), incarnations, await self._find_trusted(entries))
         return [value for value in values if value.key not in equal and value.key not in vanished]
-
-    async def _adopt(
-        self, equal: Sequence[Value], incarnations: dict[str, str], entries: Mapping[bytes, Entry]
-    ) -> None:
-        with_own_expiry = await self._find_own_expiries(equal, entries)
-        await self._copy_expiries(equal, entries, with_own_expiry)
-        await self._writer.adopt(equal, incarnations, entries, with_own_expiry)
-
-    async def _find_own_expiries(self, equal: Sequence[Value], entries: Mapping[bytes, Entry]) -> set[bytes]:
-        """Return the keys that a client of the target has given another expiry than the source has."""
-        wanted = {
-            value.key: value.fingerprint.expiry_ms
-            for value in equal
-            if value.fingerprint.expiry_ms and value.key in entries and entries[value.key].incarnation
-        }
-        (replies,) = await self._target.call_each(list(wanted), b"PEXPIRETIME")
-        return {
-            key
-            for key, reply in replies.items()
-            if isinstance(reply, int) and reply != entries[key].target.expiry_ms
-            if abs(reply - wanted[key]) > TOLERANCE_MS
-        }
-
-    async def _copy_expiries(
-        self, equal: Sequence[Value], entries: Mapping[bytes, Entry], with_own_expiry: set[bytes]
-    ) -> None:
-        """Give equal keys the source's expiry, if they move or if only the source has changed it."""
-        requests: dict[bytes, list[Command]] = {}
-        for value in equal:
-            expiry_ms = value.fingerprint.expiry_ms
-            entry = entries.get(value.key)
-            if entry is None:
-                is_due = self._moves
-            else:
-                may_lack_it = not entry.is_created and (self._moves or not entry.incarnation)
-                has_changed = not self._source.clock.is_same_expiry(entry.source.expiry_ms, expiry_ms)
-                is_due = may_lack_it or (has_changed and value.key not in with_own_expiry)
-            if expiry_ms and is_due:
-                requests[value.key] = [("PEXPIRE", value.key, self._source.clock.ttl_ms(expiry_ms))]
-        for key, (reply,) in (await self._target.call(requests)).items():
-            if isinstance(reply, ReplyError):
-                raise ReplyError(f"{reply} (setting the expiry of {text_of(key)} on the target)")
 
     async def _update(self, values: Sequence[Value], entries: Mapping[bytes, Entry]) -> None:
         """Update our earlier copies, and record the other keys as conflicts."""
-        updated = await self._writer.update([value for value in values if value.key in entries], entries)
-        conflicts = [value.key for value in values if value.key not in updated]
-        recreated = self._find_moved(conflicts)
-        self._conflicts.add(recreated, are_recreated=True)
-        self._conflicts.add(conflicts)
-        self._journal.remove(conflicts)
+        trusted = await self._find_trusted(entries)
+        is_withheld = any(value.key in entries and value.key not in trusted for value in values)
+        if is_withheld and _LOST_DATA not in self._printer.errors:
+            self._printer.error(_LOST_DATA)
+        updated = await self._writer.update([value for value in values if value.key in trusted], trusted)
+        self._add_conflicts([value.key for value in values if value.key not in updated])
 
     async def send_large(self, key: bytes) -> None:
         """Copy a key that fits in no batch: in chunks or with DUMP, whichever works."""
@@ -319,35 +269,33 @@ class KeyCopier:
     async def _copy_in_chunks(self, key: bytes) -> None:
         """Copy a key through a temporary name, unless the target has an equal or conflicting value."""
         stage_value = partial(self._stager.stage, key)
-        is_moved = bool(self._find_moved([key]))
-        if not await self._find_present([key]):
-            self._note_absent([key])
-            replace = self.replaces and not is_moved
-            await self._writer.write_staged(await stage_value(), replace=replace, is_created=True)
+        entries = self._journal.find([key])
+        is_absent = bool(await self._find_absent([key], entries))
+        if is_absent and await self._spare_deleted([key], entries):
+            return
+        if is_absent or self.replaces:
+            await self._writer.write_staged(await stage_value(), replace=self.replaces, is_created=is_absent)
             return
         value = Value(key, await self._source.read_in_chunks(key))
-        entries = {} if is_moved else self._journal.find([key])
-        entry = entries.get(key)
         incarnations = self._target.incarnations
-        if not is_moved and self._may_replace(value, entry):
-            await self._writer.write_staged(await stage_value(), replace=True, is_created=False)
-        elif await self._is_equal_in_chunks(value):
-            await self._adopt([value], incarnations, entries)
+        trusted = await self._find_trusted(entries)
+        if await self._is_equal_in_chunks(value):
+            await self._writer.adopt([value], incarnations, trusted)
         else:
-            trusted = await self._find_trusted(entries)
-            await self._update([await stage_value() if trusted else value], trusted)
+            await self._update([await stage_value() if trusted else value], entries)
 
     async def _is_equal_in_chunks(self, value: Value) -> bool:
+        theirs = await self._target.read_in_chunks(value.key)
         ours = value.fingerprint
-        theirs = await self._target.on_owner(value.key, partial(read_in_chunks, key=value.key))
-        return ours.digest == theirs.digest and bool(ours.expiry_ms) == bool(theirs.expiry_ms)
+        return ours.digest == theirs.digest and not self._comparison.compare_expiries(
+            ours.expiry_ms, theirs.expiry_ms
+        )
 
 
 class ChangeFinder:
-    """The sink of a repeated import. It creates batches of new keys, and leaves the rest to `copy_again`."""
+    """The sink of a repeated import. It only lists the keys that `copy_again` must decide about."""
 
-    def __init__(self, copier: KeyCopier, source: Dataset, target: Dataset, changes: ChangeFilter) -> None:
-        self._copier = copier
+    def __init__(self, source: Dataset, target: Dataset, changes: ChangeFilter) -> None:
         self._comparison = Comparison(source, target, checks_times=True)
         self._changes = changes
 
@@ -362,9 +310,7 @@ class ChangeFinder:
         self._changes.add_scanned(
             list(copies), digests, digests if is_identical else map(copy_digest, theirs)
         )
-        rest = batch.only(filterfalse(copies.__contains__, batch.payloads))
-        # A few keys are not worth their own round trips. They join a later batch.
-        return await self._copier.send(rest) if len(rest) > _FEW_KEYS else rest
+        return batch.only(filterfalse(copies.__contains__, batch.payloads))
 
     async def resolve(self, batch: Batch) -> None:
         self._changes.add_changed(batch.keys)

@@ -5,7 +5,7 @@ An entry names the primary's incarnation, which ends with a restart or a failove
 
 from __future__ import annotations
 
-from collections.abc import Container, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from math import inf
@@ -95,24 +95,15 @@ class KeyWriter:
             raise refusal(key, outcome)
 
     async def adopt(
-        self,
-        values: Sequence[Value],
-        incarnations: dict[str, str],
-        earlier: Mapping[bytes, Entry],
-        with_own_expiry: Container[bytes],
+        self, values: Sequence[Value], incarnations: dict[str, str], earlier: Mapping[bytes, Entry]
     ) -> None:
-        """Record keys that were found equal on both sides while the primaries had these `incarnations`.
-
-        A key whose expiry a client has changed keeps its earlier fingerprint, so that it stays a change.
-        """
+        """Record keys that were found equal on both sides while the primaries had these `incarnations`."""
         results = await self._target.call({value.key: _read_back_commands(value) for value in values})
         is_confirmed = incarnations == self._target.incarnations
         entries = []
         for value in values:
             incarnation = self._target.incarnation_of(value.key) if is_confirmed else ""
             copy = _pop_fingerprint(value, results[value.key])
-            if value.key in with_own_expiry:
-                copy = earlier[value.key].target
             is_ours = value.key in earlier and _is_still_ours(earlier[value.key], value, copy)
             entries.append(Entry(value.key, value.fingerprint, copy, incarnation, is_adopted=not is_ours))
         self._journal.put(entries)

@@ -5,6 +5,9 @@ rewritten its keys. The target may then have the only good copies, which an impo
 
 The rule: each primary of the earlier run needs a successor. That is the same process, unless it was flushed,
 or one that was already running then and has continued its replication history.
+
+An evicted key looks deleted too. So pruning needs more: statistics that cover the whole time since the
+earlier run, and count no eviction. A replica's do not count, because evictions reach it as deletions.
 """
 
 from __future__ import annotations
@@ -13,14 +16,16 @@ import json
 import re
 import time
 from collections.abc import Mapping
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from shoal.cli.network.client import Client
 from shoal.cli.topology.discovery import parse_info_reply
-from shoal.cli.topology.info_fields import keys_by_database
 from shoal.cli.transfer.retries import raise_outage
 from shoal.cli.transfer.router import Router
 from shoal.cli.transfer.sources import read_identity
+
+_FLUSHES = ("flushall", "flushdb", "swapdb", "sflush", "cluster|flushslot")
+"""The commands that take keys away without naming them. INFO does not tell from which database."""
 
 
 class _Process(NamedTuple):
@@ -29,47 +34,68 @@ class _Process(NamedTuple):
     former_replication_id: str
     is_replica: bool
     uptime_seconds: int
-    flushall_calls: int = 0
-    flushdb_calls: int = 0
-    databases: int = 0
-    """How many have keys."""
+    calls: Mapping[str, int] = {}
+    """How often each command has run."""
+    evicted_keys: int | None = None
+    last_reset: str = ""
+    """The statistics of the last CONFIG RESETSTAT. Its duration tells it from an earlier one."""
 
     @classmethod
     async def read(cls, node: Client) -> _Process:
         info = await read_identity(node)
-        for reply in await node.call_many([("INFO", "commandstats"), ("INFO", "keyspace")]):
+        for reply in await node.call_many([("INFO", "commandstats"), ("INFO", "stats")]):
             raise_outage(reply)
             info |= parse_info_reply(reply)
         uptime = info.get("uptime_in_seconds", "")
+        evicted = info.get("evicted_keys", "")
         return cls(
             info.get("run_id", ""),
             info.get("master_replid", ""),
             info.get("master_replid2", ""),
             info.get("role") == "slave",
             int(uptime) if uptime.isdecimal() else 0,
-            _count_calls(info, "flushall"),
-            _count_calls(info, "flushdb"),
-            len(keys_by_database(info)),
+            _count_calls(info),
+            int(evicted) if evicted.isdecimal() else None,
+            info.get("cmdstat_config|resetstat", ""),
         )
 
     def succeeds(self, earlier: _Process, seconds_ago: float) -> bool:
         has_history = earlier.replication_id in (self.replication_id, self.former_replication_id)
         if self.run_id == earlier.run_id:
-            if self._was_flushed_since(earlier):
+            if any(self.calls.get(name, 0) > earlier.calls.get(name, 0) for name in _FLUSHES):
                 return False
             # A primary takes a new replication ID when it gets its first replica.
             return has_history or not (self.is_replica or earlier.is_replica)
         return has_history and self.uptime_seconds - 1 > seconds_ago  # the uptime may be rounded up
 
-    def _was_flushed_since(self, earlier: _Process) -> bool:
-        """INFO does not tell which database FLUSHDB has emptied. One of several is usually a cache."""
-        has_lost_only_database = self.flushdb_calls > earlier.flushdb_calls and earlier.databases <= 1
-        return has_lost_only_database or self.flushall_calls > earlier.flushall_calls
+    def has_evicted_nothing_since(self, earlier: _Process) -> bool:
+        """Whether this process has been the primary throughout, and its statistics rule out an eviction."""
+        # A promotion changes the replication ID and sets the former one. A first replica only changes the ID.
+        was_promoted = self.replication_id != earlier.replication_id and self.former_replication_id.strip("0")
+        if self.run_id != earlier.run_id or self.is_replica or earlier.is_replica or was_promoted:
+            return False
+        has_fallen = any(self.calls.get(name, 0) < calls for name, calls in earlier.calls.items())
+        if has_fallen or self.last_reset != earlier.last_reset:
+            return False
+        has_statistics = bool(self.calls and earlier.calls) and self.evicted_keys is not None
+        return has_statistics and self.evicted_keys == earlier.evicted_keys
 
 
-def _count_calls(info: Mapping[str, str], command: str) -> int:
-    calls = re.match(r"calls=([0-9]+)", info.get(f"cmdstat_{command}", ""))
-    return int(calls[1]) if calls else 0
+def _count_calls(info: Mapping[str, str]) -> dict[str, int]:
+    return {
+        name.removeprefix("cmdstat_"): int(calls[1])
+        for name, text in info.items()
+        if name.startswith("cmdstat_") and (calls := re.match(r"calls=([0-9]{1,20})", text))
+    }
+
+
+def _decode_process(fields: list[Any]) -> _Process:
+    match fields:
+        case [*identity, int() as flushall_calls, int() as flushdb_calls, int()]:
+            # Release 0.7 recorded no evictions. Only a source that has never had one is beyond doubt.
+            calls = {"flushall": flushall_calls, "flushdb": flushdb_calls}
+            fields = [*identity, calls, 0]
+    return _Process(*fields)
 
 
 class Lineage(NamedTuple):
@@ -90,7 +116,7 @@ class Lineage(NamedTuple):
     @classmethod
     def decode(cls, text: str) -> Lineage:
         unix_time, processes = json.loads(text)
-        return cls(unix_time, {node: _Process(*fields) for node, fields in processes.items()})
+        return cls(unix_time, {node: _decode_process(fields) for node, fields in processes.items()})
 
     @property
     def is_known(self) -> bool:
@@ -105,3 +131,9 @@ class Lineage(NamedTuple):
             for then in earlier.processes.values()
         ]
         return set().union(*found) if all(found) else set()
+
+    def rules_out_evictions_since(self, earlier: Lineage) -> bool:
+        now = self.processes.values()
+        return all(
+            any(each.has_evicted_nothing_since(then) for each in now) for then in earlier.processes.values()
+        )

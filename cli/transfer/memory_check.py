@@ -11,8 +11,8 @@ import secrets
 from collections import Counter, defaultdict
 from collections.abc import Sequence
 
-from shoal.cli.console.output import Printer
-from shoal.cli.errors import CliError, ConnectionLostError, ReplyError
+from shoal.cli.console.output import Printer, refuse_unless_forced
+from shoal.cli.errors import ConnectionLostError, ReplyError
 from shoal.cli.migration.capacity import Memory, megabytes, read_memory
 from shoal.cli.network.client import Client, Command
 from shoal.cli.topology.discovery import Cluster, expect_integer, read_info
@@ -143,22 +143,23 @@ class MemoryCheck:
         return 0
 
     def require(self, printer: Printer, *, force: bool) -> None:
-        """Raise CliError if the keys do not fit, unless `force` is set."""
-        if self._failure:
-            printer.warning(f"Cannot tell whether the keys will fit: {self._failure}")
-        shortages = [
-            f"{self._cluster.connection(owner).address} needs about {megabytes(needed)} more, and uses "
-            f"{megabytes(memory.used)} of {megabytes(memory.limit)} ({memory.policy})"
+        """Raise CliError if the keys do not fit, or could evict others unnoticed, unless `force` is set."""
+        losses = [
+            f"The keys will not fit: {self._cluster.connection(owner).address} needs about "
+            f"{megabytes(needed)} more, and uses {megabytes(memory.used)} of {megabytes(memory.limit)} "
+            f"({memory.policy})."
             for owner, memory in self._limited.items()
             if (needed := self._needed[owner]) > max(memory.limit - memory.used, 0)
         ]
-        if shortages and not force:
-            raise CliError(
-                "The keys will not fit, so nothing was changed. Raise maxmemory, or add --force to go on.",
-                shortages,
-            )
-        for shortage in shortages:
-            printer.warning(f"The keys will not fit: {shortage}")
+        remedy = "Raise maxmemory."
+        if self._failure and not losses:
+            doubt = f"Cannot tell whether the keys will fit: {self._failure}"
+            if any(memory.evicts for memory in self._limited.values()):
+                losses = [f"The target may evict keys to make room. {doubt}"]
+                remedy = "Allow INFO and MEMORY USAGE on both sides."
+            else:
+                printer.line(doubt)  # a full target refuses keys, which is an error
+        refuse_unless_forced(printer, losses, f"Nothing was changed. {remedy}", force=force)
 
 
 def _usage(key: bytes) -> Command:

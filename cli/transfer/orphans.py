@@ -10,10 +10,10 @@ from shoal.cli.console.output import Json, Printer, text_of
 from shoal.cli.console.wording import count
 from shoal.cli.errors import ReplyError
 from shoal.cli.transfer.dataset import Dataset
+from shoal.cli.transfer.deletion import delete_unchanged
 from shoal.cli.transfer.journal import Entry, Journal
 from shoal.cli.transfer.key_writer import find_copies
 from shoal.cli.transfer.lineage import Lineage
-from shoal.cli.transfer.source_deletion import delete_unchanged
 
 _KEYS_PRINTED = 10
 _KEYS_LISTED = 1000
@@ -25,6 +25,7 @@ class Obstacle(Enum):
     NONE = ""
     EMPTY_SOURCE = "the source is empty, so these may be the only copies"
     LOST_DATA = "the source may have been restarted or flushed since, so these may be the only copies"
+    EVICTIONS = "the source's statistics do not rule out evictions, so these may be the only copies"
     NOT_OURS = "the target has values that no import wrote"
     REFUSED = "deleting needs DEL on the target, and either EVAL or WATCH and MULTI"
 
@@ -41,22 +42,17 @@ class Orphans:
         self._names: dict[Obstacle, list[str]] = {}
 
     @property
-    def is_failure(self) -> bool:
-        return self.prunes and bool(self._kept)
-
-    @property
     def total(self) -> int:
         return self._deleted + self._kept.total()
 
-    async def settle(self, journal: Journal, *, has_moved_keys: bool) -> None:
+    async def settle(self, journal: Journal) -> None:
         """Count or delete the orphans of the selected databases. Call this only after a complete scan."""
         if not any(journal.batches_of_missing()):
             return
-        is_emptied_by_us = has_moved_keys and self.prunes
-        is_empty = not (is_emptied_by_us or await self._source.count_keys())
+        is_empty = not await self._source.count_keys()
         for entries in journal.batches_of_missing():
-            moved = journal.moved.among(entry.key for entry in entries)
-            orphans = [entry for entry in entries if entry.key not in moved]
+            orphans = [entry for entry in entries if not entry.is_adopted]
+            self._keep([entry for entry in entries if entry.is_adopted], Obstacle.NOT_OURS)
             if is_empty:
                 self._keep(orphans, Obstacle.EMPTY_SOURCE)
             elif self.prunes:
@@ -65,22 +61,25 @@ class Orphans:
                 self._keep(await self._find_deleted(journal, orphans), Obstacle.NONE)
 
     async def _find_deleted(self, journal: Journal, orphans: Sequence[Entry]) -> list[Entry]:
-        """Return the orphans that only a client's deletion or an eviction can explain. Keep the others."""
+        """Return the orphans that only a client's deletion can explain. Keep the others."""
         await self._source.reload()
         now = await Lineage.read(self._source)
-        successors: dict[int, set[str]] = {}
-        for run in {entry.run for entry in orphans}:
+        deleted = []
+        for run in sorted({entry.run for entry in orphans}):
             then = journal.lineage_of(run)
-            successors[run] = now.successors(then) if then and then.is_known else set()
-        deleted = {
-            each.key: each for each in orphans if self._source.owner_of(each.key) in successors[each.run]
-        }
-        self._keep([entry for entry in orphans if entry.key not in deleted], Obstacle.LOST_DATA)
-        return list(deleted.values())
+            successors = now.successors(then) if then and then.is_known else set()
+            entries = [entry for entry in orphans if entry.run == run]
+            lost = {each.key: each for each in entries if self._source.owner_of(each.key) not in successors}
+            self._keep(list(lost.values()), Obstacle.LOST_DATA)
+            others = [entry for entry in entries if entry.key not in lost]
+            if then and now.rules_out_evictions_since(then):
+                deleted += others
+            else:
+                self._keep(others, Obstacle.EVICTIONS)
+        return deleted
 
     async def _delete(self, journal: Journal, orphans: Sequence[Entry]) -> None:
-        written = {entry.key: entry for entry in orphans if not entry.is_adopted}
-        self._keep([entry for entry in orphans if entry.is_adopted], Obstacle.NOT_OURS)
+        written = {entry.key: entry for entry in orphans}
         chunked = [[key] for key, entry in written.items() if entry.target.is_chunked]
         groups = await self._target.split(
             [key for key, entry in written.items() if not entry.target.is_chunked]
@@ -97,7 +96,7 @@ class Orphans:
             self._keep([entry for entry in entries if entry.key not in deleted], Obstacle.NOT_OURS)
 
     async def _delete_copies(self, entries: Sequence[Entry]) -> set[bytes]:
-        """Delete the keys that are as we wrote them, atomically as a move does it on the source."""
+        """Delete the keys that are as we wrote them, and return them."""
         if entries[0].target.is_chunked:
             current = {entries[0].key: await self._target.read_in_chunks(entries[0].key)}
         else:
@@ -123,14 +122,12 @@ class Orphans:
             printer.line(
                 f"Deleted {count(self._deleted, 'key')} from the target that the source no longer has."
             )
-        show = printer.error if self.prunes else printer.warning
         for obstacle, total in self._kept.items():
-            ending = (
-                f"They stay, because {obstacle.value}." if obstacle.value else "Add --prune to delete them."
-            )
-            show(
-                f"The target keeps {count(total, 'key')} that the source has deleted or renamed since the "
-                f"copy, such as {', '.join(self._names[obstacle][:_KEYS_PRINTED])}. {ending}"
+            kept = f"They stay, because {obstacle.value}. Delete them on the target if they are obsolete."
+            printer.error(
+                f"The target keeps {count(total, 'key')} that the source has deleted or lost since the copy, "
+                f"such as {', '.join(self._names[obstacle][:_KEYS_PRINTED])}. "
+                + (kept if obstacle.value else "Add --prune to delete them.")
             )
 
     def fields(self) -> dict[str, Json]:

@@ -62,13 +62,13 @@ class Unsupported:
 
     def report(self, printer: Printer) -> None:
         if self.unknown_encoding is not None:
-            printer.warning(
+            printer.error(
                 f"Some keys, such as {text_of(self.unknown_encoding)}, have an encoding that the tool does "
                 "not know. Their copies have only what the usual commands of their types read."
             )
         if self.has_foreign_field_ttls:
             printer.warning(
-                "Some hashes have fields with TTLs, which the version of the target lacks. "
+                "Some hashes have fields with TTLs, which are newer than the target's version. "
                 "They need Redis 7.4 or Valkey 9."
             )
         for _, message in sorted(self._messages.items())[:_KEYS_PRINTED]:

@@ -52,10 +52,10 @@ class _Copy(NamedTuple):
 class Stager:
     """Builds copies on the target. Call `discard` after each, whether or not it was renamed."""
 
-    def __init__(self, source: Dataset, target: Dataset, warn: Callable[[str], None], job_id: str) -> None:
+    def __init__(self, source: Dataset, target: Dataset, report: Callable[[str], None], job_id: str) -> None:
         self._source = source
         self._target = target
-        self._warn = warn
+        self._report = report
         self._job_id = job_id
         self.has_written_field_ttls = False
 
@@ -94,7 +94,7 @@ class Stager:
         if expiry_ms is None:
             raise ValueChangedError
         if has_changed:
-            self._warn(f"The key {text_of(key)} changed while it was read. Its copy may lack some changes.")
+            self._report(f"The key {text_of(key)} changed while it was read. Its copy may lack some changes.")
         return Value(key, Fingerprint(digest, expiry_ms), staged_as=name, staged_digest=digest)
 
     async def discard(self, key: bytes) -> None:

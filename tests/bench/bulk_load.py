@@ -59,8 +59,9 @@ def measure_imports(shards: Sequence[Node], keys: int, redis_cli_keys: int, valu
     with started(PROGRAMS[REFERENCE].command) as source:
         arguments = ("import", shards[0].address, "--cluster-from", f"{HOST}:{source.port}")
         fill(source.port, range(keys), value)
-        measure("`shoal import --copy`", (*TOOL, *arguments, "--copy"), shards, keys)
         measure("`shoal import`", (*TOOL, *arguments), shards, keys)
+        move = (*TOOL, "cli", "--cluster", *arguments, "--cluster-replace")  # the copies were flushed
+        measure("`shoal cli --cluster import`", move, shards, keys)
         assert ask(source.port, "DBSIZE") == 0
         fill(source.port, range(redis_cli_keys), value)
         measure("`redis-cli --cluster import`", (REDIS8_CLI, "--cluster", *arguments), shards, redis_cli_keys)

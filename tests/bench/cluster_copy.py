@@ -106,15 +106,15 @@ def main() -> None:
         print_row("shoal cli --pipe", baseline, baseline)
         for node in target:
             node.ask("FLUSHALL", "SYNC")
-        copy = (*TOOL, "import", target[0].address, "--from", source[0].address, "--copy")
-        print_row("shoal import --copy", measure(copy, source + target), baseline)
+        copy = (*TOOL, "import", target[0].address, "--from", source[0].address)
+        print_row("shoal import", measure(copy, source + target), baseline)
         require_keys(target, options.keys)
         compare = (*TOOL, "compare", source[0].address, target[0].address)
         print_row("shoal compare", compared := measure(compare, source + target), baseline)
         write_commands(commands, change_commands(options))
         run_measured(pipe_into(source), commands)
         repeated = measure((*copy, "--prune"), source + target)
-        print_row("shoal import --copy --prune", repeated, baseline)
+        print_row("shoal import --prune", repeated, baseline)
         run_measured(compare, Path(os.devnull))
         print(
             f"\nAfter changes to {options.changed_percent:g}% of the keys, the second copy takes "

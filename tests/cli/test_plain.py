@@ -180,7 +180,7 @@ def test_import_brings_all_databases_of_a_standalone_server(running, tmp_path, p
         for db in range(4):
             client(old.address, db=db).mset({**KEYS, "db": db})
         assert "Imported 164 keys" in succeeds("import", running.port, "--from", old.address)
-        assert ask(old.address, "INFO", "keyspace") == {}
+        assert len(ask(old.address, "INFO", "keyspace")) == 4
     assert contents(running) == FILLED
 
 

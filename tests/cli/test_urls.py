@@ -50,8 +50,9 @@ def standalone() -> Iterator[Server]:
 
 
 @pytest.fixture
-def old(standalone: Server) -> int:
+def old(standalone: Server, monkeypatch: pytest.MonkeyPatch, tmp_path_factory: pytest.TempPathFactory) -> int:
     """The port of a server whose databases 0 and 5 are equal, so that no check would tell them apart."""
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path_factory.mktemp("state")))
     standalone.reset()
     plain(standalone.port).function_flush()
     for db in (0, 5):
@@ -75,15 +76,16 @@ def test_call_runs_in_the_database_of_its_url(cluster, old):
 
 @pytest.mark.parametrize("policy", ["noeviction", "volatile-lru"])
 @pytest.mark.parametrize(
-    ("source", "target", "left", "arrived"),
-    [(0, "", 5, 0), (5, "", 0, 5), (0, 5, 5, 5), (5, 0, 0, 0), ("", 0, 5, 0)],
+    ("source", "target", "arrived"),
+    [(0, "", 0), (5, "", 5), (0, 5, 5), (5, 0, 0), ("", 0, 0)],
 )
-def test_import_moves_only_the_database_of_its_urls(running, old, policy, source, target, left, arrived):
+def test_import_copies_only_the_database_of_its_urls(running, old, policy, source, target, arrived):
     running.reset()
     for node in running.nodes:
         node.client().config_set("maxmemory-policy", policy, "maxmemory", "1gb")
-    assert "Imported 40 keys" in succeeds("import", url(running.port, target), "--from", url(old, source))
-    assert (sizes(old), sizes(running.plain_node.plain_port)) == ({left: 40}, {arrived: 40})
+    done = shoal("import", url(running.port, target), "--from", url(old, source))
+    assert ("Imported 40 keys" in done.out, done.status) == (True, 1 if source == "" else 0)
+    assert (sizes(old), sizes(running.plain_node.plain_port)) == ({0: 40, 5: 40}, {arrived: 40})
 
 
 def test_a_url_with_database_0_gets_a_note_only_if_keys_are_left_out(cluster, old, tmp_path):
@@ -118,7 +120,7 @@ def test_an_import_that_renumbers_can_stop_and_go_on(cluster, old, policy, monke
         assert "stopped" in refusal(*command)
     assert {*source.keys(), *target.keys()} == set(KEYS)
     succeeds(*command)
-    assert sizes(old) == {5: 40} and target.mget(KEYS) == list(KEYS.values())
+    assert target.mget(KEYS) == list(KEYS.values())
 
 
 def test_import_copies_function_libraries_and_replaces_one_only_on_request(cluster, old):
@@ -151,8 +153,8 @@ def test_whole_databases_are_copied_and_compared_through_a_plain_port(cluster, o
     assert "Imported 164 keys." in succeeds("import", old, "--from", entry, "--copy")
     assert "No difference in 164 keys." in succeeds("compare", old, entry)
     plain(old).flushall()
-    assert "Imported 41 keys." in succeeds("import", old, "--from", url(entry, 2))
-    assert contents(cluster) == [*FILLED[:2], {}, FILLED[3]]
+    assert "Imported 41 keys." in succeeds("import", old, "--from", url(entry, 2), "--replace")
+    assert contents(cluster) == FILLED
 
 
 def test_a_cluster_is_not_imported_into_itself_even_without_config_get(cluster):

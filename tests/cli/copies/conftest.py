@@ -9,7 +9,7 @@ from tests.processes.nodes import running_node
 @pytest.fixture(scope="module")
 def _pair(tmp_path_factory):
     home = tmp_path_factory.mktemp("pair")
-    with running_node(home / "a") as a, running_node(home / "b") as b:
+    with running_node(home / "a") as a, running_node(home / "b", "--save", "3600 1") as b:
         yield a, b
 
 

@@ -8,9 +8,9 @@ from itertools import permutations
 
 import pytest
 
+from shoal.cli.commands import import_keys
 from shoal.cli.transfer import clock, dataset, verifier
 from shoal.cli.transfer.comparison import Comparison
-from shoal.cli.transfer.importer import Importer
 from shoal.cli.values import chunks, comparison
 from tests.cli.conftest import shoal
 from tests.processes.nodes import Node, running_cluster, running_node
@@ -98,11 +98,13 @@ CHANGES = [
 def started(tmp_path_factory):
     home = tmp_path_factory.mktemp("servers")
     with ExitStack() as stack:
-        servers = {"shoal": stack.enter_context(running_node(home / "shoal"))}
+        servers = {"shoal": stack.enter_context(running_node(home / "shoal", "--save", "3600 1"))}
         for name, program in PEERS.items():
             # These check each listpack that they get, and so refuse one that could crash them.
             command = ("env", JUNK_IN_NEW_MEMORY, str(program))
-            strict = running_node(home / name, "--sanitize-dump-payload", "yes", command=command)
+            strict = running_node(
+                home / name, "--sanitize-dump-payload", "yes", "--save", "3600 1", command=command
+            )
             servers[name] = stack.enter_context(strict)
         yield servers
 
@@ -135,7 +137,11 @@ def write(node: Node, scripts: dict[str, str]) -> None:
 
 
 def copy(source: Node, target: Node, *options: str):
-    return shoal("import", target.address, "--from", source.address, "--copy", *options)
+    return shoal("import", target.address, "--from", source.address, *options)
+
+
+def move(source: Node, target: Node, *options: str):
+    return shoal("cli", "--cluster", "import", target.address, "--cluster-from", source.address, *options)
 
 
 def differences(a: Node, b: Node, *options: str) -> dict[str, str]:
@@ -171,8 +177,8 @@ def test_all_core_types_go_between_any_two_servers(servers, names):
 def test_what_a_target_cannot_hold_is_named_and_stays_on_the_source(servers, name, lacking):
     source, target = servers["redis"], servers[name]
     write(source, VALUES)
-    done = shoal("import", target.address, "--from", source.address, "--json")
-    assert (done.status, done.document["written_meanwhile"]) == (1, 0)
+    done = move(source, target, "--json")
+    assert done.status == 1
     assert done.document["unsupported"] == sorted(source.ask("KEYS", "*")) == sorted([*NEWER, *lacking])
     assert "The target cannot hold array, which is an array" in done.document["errors"]
     assert target.ask("DBSIZE") == done.document["imported_keys"] == len(CORE) - len(lacking)
@@ -221,9 +227,9 @@ def test_a_string_that_only_the_target_compresses_is_updated(servers, configure,
     source, target = servers["redis"], servers["valkey"]
     configure(source, "rdbcompression", "no")
     source.ask("SET", "key", "a" * 100)
-    delete_copied = Importer.delete_copied
-    monkeypatch.setattr(Importer, "delete_copied", write_and_delete)
-    assert shoal("import", target.address, "--from", source.address).status == 0
+    delete_copied = import_keys.delete_from_source
+    monkeypatch.setattr(import_keys, "delete_from_source", write_and_delete)
+    assert move(source, target).status == 0
     assert (source.ask("DBSIZE"), target.ask("GET", "key")) == (0, "new")
 
 
@@ -238,9 +244,9 @@ def test_counters_that_change_during_a_move_are_updated(servers, monkeypatch, na
     source, target = map(servers.get, names)
     numbers = [0, -128, 128, -32769, 2**31 - 1, 2**31]
     write(source, {str(number): f"SET @ {number} EX 9000" for number in numbers} | {"both": "SET @ 7"})
-    delete_copied = Importer.delete_copied
-    monkeypatch.setattr(Importer, "delete_copied", write_and_delete)
-    done = shoal("import", target.address, "--from", source.address, "--json")
+    delete_copied = import_keys.delete_from_source
+    monkeypatch.setattr(import_keys, "delete_from_source", write_and_delete)
+    done = move(source, target, "--json")
     assert done.document["conflicts"] == source.ask("KEYS", "*") == ["both"]
     assert target.ask("MGET", *numbers) == [str(number + 1) for number in numbers]
 
@@ -269,8 +275,8 @@ def test_compaction_rules_that_cannot_be_read_are_not_lost_silently(servers):
     source.ask("ACL", "SETUSER", "mover", "on", ">secret", "~*", "+@all", "-ts.info")
     login = ("--from-user", "mover", "--from-pass", "secret")
     copied = copy(source, target, *login)
-    assert (copied.status, "may lack their rules" in copied.out) == (0, True)
-    moved = shoal("import", target.address, "--from", source.address, *login)
+    assert (copied.status, "may lack their rules" in copied.out) == (1, True)
+    moved = move(source, target, *login)
     assert (moved.status, "compaction rules" in moved.err, source.ask("DBSIZE")) == (1, True, 2)
 
 
@@ -279,7 +285,15 @@ def test_a_replica_without_its_primarys_keys_is_no_silent_source(servers, config
     configure(source, "masterauth", "wrong")
     source.ask("REPLICAOF", "127.0.0.1", servers["redis"].port)
     try:
-        assert "is a replica out of sync" in copy(source, target).out
+        refused = copy(source, target)
+        assert (refused.status, "is a replica out of sync" in refused.err) == (1, True)
+        compared = shoal("compare", source.address, target.address)
+        assert (compared.status, "out of sync" in compared.out, "No difference" in compared.out) == (
+            1,
+            True,
+            False,
+        )
+        assert copy(source, target, "--force").status == 0
     finally:
         source.ask("REPLICAOF", "NO", "ONE")
 
@@ -425,3 +439,12 @@ def test_a_server_is_compared_with_itself_only_between_two_databases(servers):
     assert "lead to the same data" in shoal("compare", node.port, node.address).err
     done = shoal("compare", f"redis://{node.address}/0", f"redis://{node.address}/2")
     assert done.lines[-1] == "[OK] No difference in 1 key."
+
+
+def test_the_dictionaries_of_redis_come_with_its_indexes(servers, configure):
+    source, target = servers["redis"], servers["shoal"]
+    configure(source, "repl-diskless-sync-delay", 0)
+    source.ask("FT.CREATE", "teas", "SCHEMA", "kind", "TEXT")
+    source.ask("FT.DICTADD", "names", "sencha")
+    assert (copy(source, target).status, differences(source, target)) == (0, {})
+    assert target.ask("FT.DICTDUMP", "names") == ["sencha"]

@@ -9,6 +9,8 @@ from tests.cli.conftest import shoal
 
 pytestmark = pytest.mark.processes
 
+LIBRARY = "#!lua name=shop\nredis.register_function('price', function() return 1 end)"
+
 
 def test_database_0_is_read_although_info_lists_none(pair, monkeypatch):
     async def list_none(side):
@@ -41,7 +43,7 @@ def test_several_patterns_add_up(pair):
     patterns = ("--match", "user:*", "--match", "[^c]*:1", "--json")
     assert shoal("compare", a.address, b.address, *patterns).document["different_keys"] == 3
     assert shoal("import", b.address, "--from", a.address, *patterns).document["imported_keys"] == 3
-    assert (a.ask("KEYS", "*"), sorted(b.ask("KEYS", "*"))) == (["cache:2"], ["order:1", "user:1", "user:2"])
+    assert (a.ask("DBSIZE"), sorted(b.ask("KEYS", "*"))) == (4, ["order:1", "user:1", "user:2"])
 
 
 def test_many_differences_are_counted_by_kind(pair):
@@ -52,3 +54,35 @@ def test_many_differences_are_counted_by_kind(pair):
         "By kind: only in A (10), another value (2), only in B (1)",
         "[ERR] Found 13 differences in 13 keys.",
     ]
+
+
+def test_libraries_and_indexes_are_compared_and_never_left_out_silently(pair):
+    def statuses(*options):
+        imported = shoal("import", b.address, "--from", url, *options)
+        return imported.status, shoal("compare", url, b.address).status
+
+    a, b = pair
+    a.ask("SET", "key", 1)
+    a.ask(
+        "ACL",
+        "SETUSER",
+        "reader",
+        "on",
+        ">secret",
+        "~*",
+        "+@all",
+        "-function",
+        "-ft._list",
+        "-ft._definitions",
+    )
+    url = f"redis://reader:secret@{a.address}"
+    assert statuses() == (0, 0)  # INFO shows that there are none
+    for create, delete, name in (
+        (("FUNCTION", "LOAD", LIBRARY), ("FUNCTION", "FLUSH"), "function library shop"),
+        (("FT.CREATE", "books", "SCHEMA", "title", "TEXT"), ("FT.DROPINDEX", "books"), "search index books"),
+    ):
+        a.ask(*create)
+        assert (statuses(), statuses("--force")) == ((1, 1), (0, 1))
+        assert f"[ERR] The {name} is only in A." in shoal("compare", a.address, b.address).lines
+        assert shoal("compare", url, b.address, "--match", "*").status == 0
+        a.ask(*delete)

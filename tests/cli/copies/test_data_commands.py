@@ -17,6 +17,7 @@ from tests.support.peers import REDIS7_CLI, REDIS7_SERVER, needs
 
 pytestmark = [pytest.mark.processes, needs(REDIS7_SERVER, REDIS7_CLI)]
 
+MOVE = ("cli", "--cluster", "import")
 PLAIN = ("--cluster-enabled", "no")
 KEYS = [f"key:{number}" for number in range(300)]
 
@@ -31,14 +32,14 @@ def started(
     """A cluster of three primaries, and a server outside of it; `made` empties both."""
     with ExitStack() as stack:
         nodes = Nodes(server_program, tmp_path_factory.mktemp("data"), stack)
-        addresses = nodes.start(3)
+        addresses = nodes.start(3, "--save", "3600 1")
         (outside,) = nodes.start(1, *PLAIN)
         assert shoal("create", *addresses, "--yes").status == 0
         yield addresses, outside
 
 
 @pytest.fixture
-def made(started: Started) -> Started:
+def made(started: Started, journals: Path) -> Started:
     addresses, outside = started
     for address in (*addresses, outside):
         ask(address, "FLUSHALL")
@@ -71,7 +72,7 @@ def owner_of(addresses: list[str], key: str) -> str:
 def test_import_moves_every_key_to_the_owner_of_its_slot(made: Started) -> None:
     addresses, outside = made
     fill(outside)
-    done = shoal("import", addresses[1], "--from", outside)
+    done = shoal(*MOVE, addresses[1], "--from", outside)
     assert done.status == 0, done
     assert done.lines[-1] == "[OK] Imported 302 keys."
     assert f">>> Importing data from {outside} to cluster {addresses[1]}" in done.lines
@@ -96,12 +97,12 @@ def test_import_overwrites_a_different_value_only_with_replace(
     addresses, outside = made
     fill(outside)
     ask(owner_of(addresses, "key:7"), "SET", "key:7", "older")
-    stopped = shoal("import", addresses[0], "--from", outside)
+    stopped = shoal(*MOVE, addresses[0], "--from", outside)
     assert stopped.status == redis_cli("import", addresses[0], "--cluster-from", outside)[0] == 1
     assert "key:7" in stopped.out and "another value" in stopped.out
     assert ask(owner_of(addresses, "key:7"), "GET", "key:7") == "older"
     assert (ask(outside, "DBSIZE"), ask(outside, "GET", "key:7")) == (1, "value of key:7")
-    assert shoal("import", addresses[0], "--from", outside, "--replace").status == 0
+    assert shoal(*MOVE, addresses[0], "--from", outside, "--replace").status == 0
     assert ask(owner_of(addresses, "key:7"), "GET", "key:7") == "value of key:7"
     assert ask(outside, "DBSIZE") == 0
 

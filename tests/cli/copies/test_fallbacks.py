@@ -15,6 +15,7 @@ from tests.support.peers import REDIS62_SERVER, STACK88_SERVER, needs
 
 pytestmark = [pytest.mark.processes, needs(STACK88_SERVER)]
 
+MOVE = ("cli", "--cluster", "import")
 FAR_MS = 4_000_000_000_000
 MANY = " ".join(f"{number} m{number}" for number in range(300))
 STREAM = (
@@ -63,8 +64,8 @@ def write(node, scripts):
 def started(tmp_path_factory):
     home = tmp_path_factory.mktemp("servers")
     with (
-        running_node(home / "redis", command=(str(STACK88_SERVER),)) as redis,
-        running_node(home / "shoal") as own,
+        running_node(home / "redis", "--save", "3600 1", command=(str(STACK88_SERVER),)) as redis,
+        running_node(home / "shoal", "--save", "3600 1") as own,
     ):
         yield redis, own
 
@@ -104,7 +105,7 @@ def test_values_are_copied_updated_and_moved_without_dump_and_restore(servers, p
             assert succeeds("compare", source.address, target.address)["compared_keys"] == len(VALUES)
         assert counters(target) == counters(source)
         succeeds("compare", origin, to)
-        succeeds("import", to, "--from", origin)
+        succeeds(*MOVE, to, "--from", origin)
     assert (source.ask("DBSIZE"), target.ask("DBSIZE")) == (0, len(VALUES))
 
 
@@ -115,7 +116,7 @@ def test_what_commands_cannot_rebuild_is_named_and_stays(servers, poor_side):
     poor = source if poor_side == "source" else target
     with stand_in(poor, lacks("DUMP", "RESTORE", "MIGRATE")) as address:
         to, origin = (target.address, address) if poor is source else (address, source.address)
-        done = shoal("import", to, "--from", origin, "--json")
+        done = shoal(*MOVE, to, "--from", origin, "--json")
     assert (done.status, done.document["unsupported"]) == (1, sorted(WITHOUT_COMMANDS))
     assert (sorted(source.ask("KEYS", "*")), target.ask("KEYS", "*")) == (sorted(WITHOUT_COMMANDS), ["hash"])
 
@@ -142,19 +143,19 @@ def test_a_delivery_just_before_the_deletion_of_a_stream_is_not_lost(servers):
     write(source, {"stream": STREAM})
     deliver = once("MULTI", lambda: write(source, {"stream": "XREADGROUP GROUP g late COUNT 1 STREAMS @ >"}))
     with stand_in(source, lacks("DUMP", "MIGRATE"), deliver) as origin:
-        succeeds("import", target.address, "--from", origin)
+        succeeds(*MOVE, target.address, "--from", origin)
     assert not source.ask("EXISTS", "stream")
     assert len(target.ask("XPENDING", "stream", "g", "-", "+", 9, "late")) == 1
 
 
-def test_a_copy_without_dump_goes_on_if_the_target_refuses_what_migrate_sends(servers):
+def test_a_copy_without_dump_and_restore_does_not_give_the_source_the_targets_password(servers):
     source, target = servers
     write(source, OLD)
     source.ask("ACL", "SETUSER", "reader", "reset", "on", ">secret", "~*", "+@all", "-dump")
     target.ask("ACL", "SETUSER", "writer", "reset", "on", ">secret", "~*", "+@all", "-restore")
     urls = (f"redis://writer:secret@{target.address}", "--from", f"redis://reader:secret@{source.address}")
     done = shoal("import", *urls, "--copy")
-    assert (done.status, "MIGRATE has failed" in done.out) == (0, True)
+    assert (done.status, source.calls("migrate")) == (0, 0)
     succeeds("compare", source.address, target.address)
 
 
@@ -176,7 +177,7 @@ def test_a_hash_is_moved_whatever_dump_returns(servers, reply):
     source, target = servers
     write(source, {"hash": VALUES["hash"]})
     with stand_in(source, answers("DUMP", reply), lacks("EVAL", "MIGRATE")) as origin:
-        succeeds("import", target.address, "--from", origin)
+        succeeds(*MOVE, target.address, "--from", origin)
     assert (source.ask("DBSIZE"), target.ask("HGETALL", "hash")) == (0, ["b", "2", "a", "1"])
 
 
@@ -195,7 +196,7 @@ def test_a_set_is_not_copied_without_the_expiries_of_its_members(servers, expiry
     write(source, {"set": "SADD @ a"})
     rules = lacks("DUMP", "MIGRATE"), answers("SPEXPIRETIME", b"*1\r\n:%d\r\n" % expiry)
     with stand_in(source, *rules) as origin:
-        result = shoal("import", target.address, "--from", origin)
+        result = shoal(*MOVE, target.address, "--from", origin)
     assert ("members expire" in result.out) == (not copies)
     assert (target.ask("DBSIZE"), source.ask("DBSIZE")) == (copies, 1 - copies)
 
@@ -223,7 +224,8 @@ def test_streams_go_into_redis_6_with_their_groups(servers, tmp_path):
         old.ask("FLUSHALL")
         succeeds("import", old.address, "--from", source.address, "--copy")
         succeeds("compare", source.address, old.address)
-        succeeds("import", old.address, "--from", source.address)
+        old.ask("CONFIG", "SET", "save", "3600 1")
+        succeeds(*MOVE, old.address, "--from", source.address)
     assert source.ask("DBSIZE") == 0
 
 

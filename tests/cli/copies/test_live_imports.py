@@ -1,11 +1,9 @@
-"""Cutting over from a real Redis, and moving its keys, while a seeded application writes."""
+"""Cutting over from a real Redis while a seeded application writes."""
 
 from __future__ import annotations
 
 import re
 import shlex
-import shutil
-from collections import defaultdict
 from pathlib import Path
 from random import Random
 
@@ -15,7 +13,7 @@ from shoal.cli.network.client import Client
 from shoal.cli.transfer import scan
 from shoal.cluster.slots import key_slot
 from tests.cli.conftest import client, shoal
-from tests.processes.nodes import running_cluster, running_node
+from tests.processes.nodes import running_cluster
 from tests.support.peers import REDIS88_SERVER, needs
 
 pytestmark = [pytest.mark.processes, needs(REDIS88_SERVER)]
@@ -79,7 +77,8 @@ def test_a_cutover_from_a_redis_cluster_ends_without_a_difference(pair, tmp_path
             after_each_pipeline(patch, write)
             for _ in range(1 + seed):
                 done = shoal(*first)
-                assert done.status == 0, done.out
+                errors = [line for line in done.lines if line.startswith("[ERR]")]
+                assert all("Add --prune" in line for line in errors) and not done.err, done
         write(200)
         done = shoal(*last)
         assert (done.status, "Deleted" in done.out) == (0, True), done.out
@@ -87,56 +86,3 @@ def test_a_cutover_from_a_redis_cluster_ends_without_a_difference(pair, tmp_path
         assert (done.status, "WARNING" in done.out) == (0, False), done.out
         for link in links.values():
             link.close()
-
-
-def advised(output, command):
-    """Return every command that an output could be taken to advise."""
-    printed = [shlex.split(each) for each in re.findall(r"\bshoal (\w[^;,.\n]*)", output)]
-    if "--replace" in command and "without --replace" in output:
-        command = [word for word in command if word != "--replace"]
-    options = re.findall(r"(?<!without )--[a-z-]+", output)
-    repetitions = [command] if re.search(r"\bagain\b(?! after)", output) else []
-    return [*printed, *repetitions, *([*command, option] for option in options)]
-
-
-@pytest.mark.parametrize(
-    ("seed", "options", "loses_journal"),
-    [(0, [], False), (1, ["--replace"], False), (2, ["--replace"], True)],
-)
-def test_no_advice_after_a_live_move_loses_a_value(
-    pair, journals, tmp_path, monkeypatch, seed, options, loses_journal
-):
-    def write(times=3):
-        for _ in range(times):
-            key = f"user:{random.randrange(150)}"
-            fields[key].add(field := f"f{len(fields[key])}")
-            link.hset(key, field, 1)
-
-    _, target = pair
-    random = Random(seed)
-    fields = defaultdict(set)
-    with (
-        running_node(tmp_path / "redis", "--save", "", command=REDIS) as source,
-        client(source.address) as link,
-    ):
-        write(200)
-        move = ["import", target.address, "--from", source.address, *options]
-        with monkeypatch.context() as patch:
-            after_each_pipeline(patch, write)
-            output = shoal(*move).out
-        assert "created again after a move" in output
-        waiting = advised(output, move)
-        assert waiting
-        seen = [move] if options else []
-        while waiting:
-            if (command := waiting.pop()) not in seen:
-                seen.append(command)
-                if loses_journal:
-                    shutil.rmtree(journals)
-                done = shoal(*command)
-                waiting += advised(done.out + done.err, command)
-        assert move not in seen[1:] and len(seen) > bool(options)
-        if not loses_journal:
-            shoal(*move, "--replace")
-        for key, written in fields.items():
-            assert {*link.hkeys(key), *target.ask("HKEYS", key)} == written

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import json
 import sqlite3
 import tarfile
 import time
+from contextlib import closing
 from hashlib import sha256
 from pathlib import Path
 
@@ -17,17 +19,24 @@ from shoal.cli.transfer.journal import Journal
 from shoal.cli.transfer.key_copier import ChangeFinder
 from shoal.cli.transfer.lineage import Lineage, _Process
 from tests.cli.conftest import shoal
-from tests.processes.nodes import running_node
+from tests.cli.copies.stand_in import info_has, stand_in
+from tests.processes.nodes import running_node, wait_until
 
 pytestmark = pytest.mark.processes
 
 RELEASED_JOURNAL = Path(__file__).with_name("4bc8a32d-journal.tar.gz")
 """Release 0.6.0 wrote it in two killed runs with `--match k:*`. Half of its keys are only in its log."""
+JOURNAL_OF_MOVES = Path(__file__).with_name("7eb3bc37-journal.tar.gz")
+"""Release 0.7.0 wrote it in a copy of all keys, then moves of `moved*` and, with MIGRATE, `migrated*`."""
 WRITES = ("set", "restore", "eval", "pexpire", "del", "unlink")
 
 
 def copy(source, target, *options):
-    return shoal("import", target.address, "--from", source.address, "--copy", "--json", *options)
+    return shoal("import", target.address, "--from", source.address, "--json", *options)
+
+
+def move(source, target, *options):
+    return shoal("cli", "--cluster", "import", target.address, "--cluster-from", source.address, *options)
 
 
 def fill(node, *keys, value="old"):
@@ -68,10 +77,10 @@ def test_changes_arrive_and_those_of_the_target_stay_conflicts(pair, monkeypatch
         fill(target, "target", "both", value="theirs")
         target.ask("DEL", "lost")
         report = copy(source, target, *login).document
-        assert (report["conflicts"], report["orphaned"]) == (["both", "target"], ["gone"])
-        assert (report["imported_keys"], report["recopied"]) == (source.ask("DBSIZE") - 2, ["lost"])
+        assert (report["conflicts"], report["orphaned"]) == (["both", "lost", "target"], ["gone"])
+        assert report["imported_keys"] == source.ask("DBSIZE") - 3
         differing = shoal("compare", source.address, target.address, "--json").document["differences"]
-        assert [each["key"] for each in differing] == ["both", "gone", "target"]
+        assert [each["key"] for each in differing] == ["both", "gone", "lost", "target"]
     done = copy(source, target, *login, "--replace", "--prune")
     assert (done.status, done.document["pruned_keys"], are_equal(source, target)) == (0, 1, True)
 
@@ -91,15 +100,48 @@ def test_only_what_differs_is_sent_or_indexed(pair, journals):
     journal.close()
 
 
-def test_many_keys_that_the_target_has_deleted_come_back_with_a_warning(pair):
+def test_keys_that_the_target_has_deleted_stay_deleted_in_every_later_run(pair):
     source, target = pair
     fill(source, *range(400))
     copy(source, target)
-    fill(source, *range(400, 500))
+    fill(source, *range(400, 700))
     target.ask("DEL", *range(300))
-    done = shoal("import", target.address, "--from", source.address, "--copy")
-    assert (done.status, "Brought back 300 keys" in done.out) == (0, True)
-    assert copy(source, target).document["recopied_keys"] == 0
+    for _ in range(2):
+        done = copy(source, target)
+        assert (done.status, len(done.document["conflicts"]), target.ask("DBSIZE")) == (1, 300, 400)
+    target.ask("FLUSHALL")
+    assert (copy(source, target).status, target.ask("DBSIZE")) == (1, 0)
+    assert (copy(source, target, "--replace").status, are_equal(source, target)) == (0, True)
+
+
+@pytest.mark.parametrize("rules", ["+exists", "-exists"])
+def test_a_copy_that_the_target_changes_and_later_deletes_stays_deleted(pair, rules):
+    source, target = pair
+    target.ask("ACL", "SETUSER", "tool", "on", ">tool", "~*", "+@all", rules)
+    login = ("--user", "tool", "-a", "tool")
+    fill(source, "changed", "deleted", "same")
+    copy(source, target, *login)
+    fill(target, "changed", value="theirs")
+    target.ask("DEL", "deleted")
+    copy(source, target, *login)
+    target.ask("DEL", "changed")
+    assert (copy(source, target, *login).document["conflicts"], keys_of(target)) == (
+        ["changed", "deleted"],
+        ["same"],
+    )
+
+
+def test_a_copy_that_has_expired_is_no_conflict(pair):
+    source, target = pair
+    source.ask("SET", "session", 1, "EX", 9000)
+    source.ask("HSET", "fields", "short", 1)
+    source.ask("HPEXPIRE", "fields", 1500, "FIELDS", 1, "short")
+    source.ask("PEXPIRE", "session", 1500)
+    copy(source, target)
+    source.ask("SET", "session", 1, "EX", 9000)
+    source.ask("HSET", "fields", "lasting", 1)
+    wait_until(lambda: not target.ask("EXISTS", "session", "fields"), "the copies have expired")
+    assert (copy(source, target).status, are_equal(source, target)) == (0, True)
 
 
 def test_a_move_after_a_copy_takes_all_keys(pair):
@@ -108,7 +150,7 @@ def test_a_move_after_a_copy_takes_all_keys(pair):
     copy(source, target)
     fill(source, "changed", "added", value="new")
     source.ask("DEL", "gone")
-    assert shoal("import", target.address, "--from", source.address, "--prune").status == 0
+    assert copy(source, target, "--prune").status == move(source, target).status == 0
     assert (keys_of(source), keys_of(target)) == ([], ["added", "changed", "same"])
     assert target.ask("GET", "changed") == "new"
 
@@ -118,7 +160,7 @@ def test_a_move_with_replace_overwrites_what_a_trial_has_written_since_a_copy(pa
     fill(source, "key")
     copy(source, target)
     fill(target, "key", value="trial")
-    assert shoal("import", target.address, "--from", source.address, "--replace").status == 0
+    assert move(source, target, "--cluster-replace").status == 0
     assert target.ask("GET", "key") == "old"
 
 
@@ -140,9 +182,9 @@ def test_an_expiry_that_the_target_has_changed_survives_every_later_run(pair):
         target.ask("EXPIRE", key, 9000)
     for seconds in (100, 200):
         source.ask("EXPIRE", "expiry", seconds)
-        assert copy(source, target).status == 0
+        assert copy(source, target).document["conflicts"] == ["expiry", "value"]
     source.ask("SET", "value", "new", "KEEPTTL")
-    assert copy(source, target).document["conflicts"] == ["value"]
+    assert copy(source, target).document["conflicts"] == ["expiry", "value"]
     assert min(target.ask("TTL", key) for key in ("expiry", "value")) > 1000
 
 
@@ -211,25 +253,36 @@ def test_pruning_spares_moved_keys_and_those_outside_the_patterns(pair):
     source, target = pair
     fill(source, "user:gone", "user:moved", "user:changed", "order:gone", "order:stays")
     copy(source, target)
-    shoal("import", target.address, "--from", source.address, "--match", "*moved")
+    move(source, target, "--match", "*moved")
     source.ask("DEL", "user:gone", "order:gone")
     fill(source, "user:changed", value="new")
     assert copy(source, target, "--prune", "--match", "user:*").status == 0
     assert keys_of(target) == ["order:gone", "order:stays", "user:changed", "user:moved"]
-    assert copy(source, target, "--prune", "--overwrite-moved").document["pruned_keys"] == 1
+    assert copy(source, target, "--prune", "--replace").document["pruned_keys"] == 1
     assert keys_of(target) == ["order:stays", "user:changed", "user:moved"]
 
 
-def test_a_move_with_migrate_is_not_pruned(pair):
+@pytest.mark.parametrize("then", ["nothing", "the statistics are reset", "they are hidden"])
+def test_an_eviction_is_no_deletion(pair, then):
     source, target = pair
-    source.ask("ACL", "SETUSER", "migrator", "on", ">secret", "~*", "+@all", "-dump")
-    login = ("--from-user", "migrator", "--from-pass", "secret")
-    fill(source, "moved", "stays")
-    copy(source, target)
-    assert "--prune needs DUMP" in copy(source, target, "--prune", *login).err
-    shoal("import", target.address, "--from", source.address, "--match", "moved", *login)
-    assert (keys_of(source), copy(source, target, "--prune").status) == (["stays"], 0)
-    assert keys_of(target) == ["moved", "stays"]
+    source.ask("CONFIG", "RESETSTAT")
+    fill(source, "changed", "deleted")
+    source.ask("SET", "evicted", "x" * 2_000_000, "EX", 9000)
+    hides = [info_has("run_id", "redis_version", "db")] if then == "they are hidden" else []
+    with stand_in(source, *hides) as address:
+        command = ("import", target.address, "--from", address, "--prune", "--json")
+        assert shoal(*command).status == 0
+        source.ask("CONFIG", "SET", "maxmemory", "1mb", "maxmemory-policy", "volatile-lru")
+        wait_until(lambda: not source.ask("EXISTS", "evicted"), "the key is evicted")
+        source.ask("CONFIG", "SET", "maxmemory", 0)
+        if then == "the statistics are reset":
+            source.ask("CONFIG", "RESETSTAT")
+        fill(source, "changed", value="new")
+        done = shoal(*command, "--force")
+        assert (done.status, done.document["orphaned"], "evictions" in done.out) == (1, ["evicted"], True)
+        source.ask("DEL", "deleted")
+        assert shoal(*command).document["pruned_keys"] == (0 if hides else 1)
+    assert (target.ask("EXISTS", "evicted"), target.ask("GET", "changed")) == (1, "new")
 
 
 def test_an_emptied_database_is_pruned_but_not_an_empty_source(pair):
@@ -289,14 +342,31 @@ def test_a_source_that_was_flushed_and_written_to_changes_no_copy(pair, command)
     assert target.ask("MGET", "lost", "fragment") == ["old", "old"]
 
 
-def test_flushing_one_of_several_databases_is_a_deletion(pair):
+@pytest.mark.parametrize("call", ["'FLUSHDB'", "'SWAPDB', 3, 4"])
+def test_emptying_one_of_several_databases_is_no_deletion(pair, call):
     source, target = pair
     fill(source, "key")
-    source.ask("EVAL", "redis.call('SELECT', 3) redis.call('SET', 'cached', 1)", 0)
+    source.ask("EVAL", "redis.call('SELECT', 3) redis.call('SET', 'only', 1)", 0)
     copy(source, target)
-    source.ask("EVAL", "redis.call('SELECT', 3) redis.call('FLUSHDB')", 0)
-    fill(source, "key", value="new")
-    assert (copy(source, target, "--prune").status, are_equal(source, target)) == (0, True)
+    source.ask("EVAL", f"redis.call('SELECT', 3) redis.call({call})", 0)
+    done = copy(source, target, "--prune")
+    assert (done.status, done.document["pruned_keys"], done.document["orphaned"]) == (1, 0, ["only"])
+
+
+def test_a_restart_of_the_target_revives_nothing_but_an_empty_server_gets_all_keys(pair, tmp_path):
+    source, _ = pair
+    with running_node(tmp_path / "target") as target:
+        fill(source, "deleted", "same")
+        copy(source, target)
+        target.ask("DEL", "deleted")
+        target.ask("SAVE")
+        target.kill()
+        target.start()
+        assert (copy(source, target).document["conflicts"], keys_of(target)) == (["deleted"], ["same"])
+        target.kill()
+        (target.directory / "dump.rdb").unlink()
+        target.start()
+        assert (copy(source, target).status, are_equal(source, target)) == (0, True)
 
 
 def test_a_target_that_has_restarted_is_still_updated_and_pruned(pair, tmp_path):
@@ -328,17 +398,69 @@ def test_a_successor_has_run_all_the_time_and_continues_the_history(now, is_succ
     assert Lineage(110, {"b": _Process(*now)}).successors(then) == ({"b"} if is_successor else set())
 
 
+@pytest.mark.parametrize(
+    ("changes", "is_ruled_out"),
+    [
+        pytest.param({"calls": {"get": 9}}, True, id="has served"),
+        pytest.param({"replication_id": "new"}, True, id="got its first replica"),
+        pytest.param({"evicted_keys": 4}, False, id="has evicted"),
+        pytest.param({"calls": {"get": 1}}, False, id="reset of Redis 6"),
+        pytest.param({"last_reset": "calls=1,usec=9"}, False, id="reset"),
+        pytest.param({"is_replica": True}, False, id="replica"),
+        pytest.param({"run_id": "other", "former_replication_id": "history"}, False, id="failover"),
+        pytest.param({"replication_id": "new", "former_replication_id": "other"}, False, id="and back"),
+    ],
+)
+def test_only_unbroken_statistics_of_a_primary_rule_out_evictions(changes, is_ruled_out):
+    process = _Process("run", "history", "000", False, 50, {"get": 5}, evicted_keys=3)
+    then = Lineage.decode(Lineage(100, {"a": process}).encode())
+    assert Lineage(110, {"a": process._replace(**changes)}).rules_out_evictions_since(then) == is_ruled_out
+
+
 # --- the journal's file --------------------------------------------------------------------------------
+
+
+def unpack(archive_path, journals, name):
+    """Install the files of a released journal under an import's name, and return the path of its entries."""
+    stem = sha256(name.encode()).hexdigest()[:16]
+    journals.mkdir()
+    with tarfile.open(archive_path) as archive:
+        for member in archive:
+            (journals / member.name.replace("journal", stem)).write_bytes(archive.extractfile(member).read())
+    return journals / f"{stem}.sqlite"
+
+
+def test_the_keys_that_release_0_7_has_moved_are_neither_pruned_nor_overwritten(pair, journals, tmp_path):
+    _, target = pair
+    with running_node(tmp_path / "source") as source:
+        info = source.info()
+        path = unpack(JOURNAL_OF_MOVES, journals, f"{info['run_id']}/0/0/{target.info()['run_id']}")
+        with closing(sqlite3.connect(path)) as database, database:  # as if this process had been the source
+            (text,) = database.execute("SELECT lineage FROM runs").fetchone()
+            ((run_id, history, *_),) = json.loads(text)[1].values()
+            query = "UPDATE runs SET lineage = replace(replace(lineage, ?, ?), ?, ?)"
+            database.execute(query, (run_id, info["run_id"], history, info["master_replid"]))
+        recreated = ["migrated:again", "moved:again"]
+        moved = ["migrated", "moved", *recreated]
+        fill(target, "same", "changed", "gone", *moved)
+        fill(source, "same", "revoked")
+        fill(source, "changed", *recreated, value="new")
+        assert "only copies of the moved values" in copy(source, target, "--replace").err
+        for pruned in (1, 0):
+            report = copy(source, target, "--prune").document
+            assert (report["conflicts"], report["pruned_keys"]) == ([*recreated, "revoked"], pruned)
+            assert target.ask("MGET", "changed", "gone", *moved) == ["new", None, *["old"] * 4]
+        assert (
+            copy(source, target, "--replace", "--force").status
+            == copy(source, target, "--replace").status
+            == 0
+        )
 
 
 def test_a_journal_of_release_0_6_resumes(pair, journals):
     source, target = pair
     name = f"{source.info()['run_id']}/0/0/{b'k:*'.hex()}/{target.info()['run_id']}"
-    journals.mkdir()
-    with tarfile.open(RELEASED_JOURNAL) as archive:
-        for member in archive:
-            path = journals / member.name.replace("journal", sha256(name.encode()).hexdigest()[:16])
-            path.write_bytes(archive.extractfile(member).read())
+    unpack(RELEASED_JOURNAL, journals, name)
 
     def keys(*kinds):
         return [f"k:{place}:{kind}" for place in ("indexed", "logged") for kind in kinds]

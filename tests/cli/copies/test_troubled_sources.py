@@ -15,6 +15,7 @@ from tests.support.ports import HOST
 
 pytestmark = [pytest.mark.processes, needs(REDIS88_SERVER)]
 
+MOVE = ("cli", "--cluster", "import")
 REDIS = (str(REDIS88_SERVER),)
 KEYS = [f"{{{number % 7}}}:{number}" for number in range(40)]
 BUSY = b"-BUSY Redis is busy running a script.\r\n"
@@ -28,7 +29,10 @@ def fill(node):
 @pytest.fixture(scope="module")
 def started(tmp_path_factory):
     home = tmp_path_factory.mktemp("servers")
-    with running_node(home / "source", command=REDIS) as source, running_node(home / "target") as target:
+    with (
+        running_node(home / "source", command=REDIS) as source,
+        running_node(home / "target", "--save", "3600 1") as target,
+    ):
         yield source, target
 
 
@@ -45,12 +49,12 @@ def servers(started, monkeypatch, tmp_path):
 
 
 @pytest.mark.parametrize("trouble", [lambda: BUSY, hang_up], ids=["busy", "hangs up"])
-@pytest.mark.parametrize(("name", "skip"), [("SCAN", 3), ("DUMP", 20), ("FUNCTION", 0), ("EVAL", 1)])
+@pytest.mark.parametrize(("name", "skip"), [("SCAN", 3), ("DUMP", 20), ("FUNCTION", 0), ("EVAL", 0)])
 def test_a_move_waits_for_a_standalone_source(servers, trouble, name, skip):
     source, target = servers
     source.ask("FUNCTION", "LOAD", LIBRARY)
     with stand_in(source, rule := once(name, trouble, skip=skip)) as address:
-        assert shoal("import", target.address, "--from", address).status == 0
+        assert shoal(*MOVE, target.address, "--from", address).status == 0
     assert len(rule.seen) > skip
     assert (source.ask("DBSIZE"), target.ask("DBSIZE"), target.ask("FCALL", "price", 0)) == (0, len(KEYS), 1)
 
@@ -138,8 +142,8 @@ def test_a_permanent_refusal_is_not_retried(servers):
     read_only = b"-READONLY You can't write against a read only replica.\r\n"
     rules = (answers("EVAL", read_only), lacks("MIGRATE"), counter := once("EVAL", lambda: None))
     with stand_in(source, *rules) as address:
-        done = shoal("import", target.address, "--from", address)
-    assert f"keeps {len(KEYS)} keys" in done.out and len(counter.seen) < 30
+        done = shoal(*MOVE, target.address, "--from", address)
+    assert "a move needs DEL" in done.err and len(counter.seen) < 30
 
 
 def test_a_server_that_cannot_save_is_up(servers, tmp_path):
@@ -153,8 +157,8 @@ def test_a_server_that_cannot_save_is_up(servers, tmp_path):
         assert shoal("compare", source.address, target.address).status == 0
         assert shoal("backup", source.address, tmp_path / "backup").status == 0
         assert f"{len(KEYS)} keys" in shoal("info", source.address).out
-        kept = shoal("import", target.address, "--from", source.address)
-        assert "MISCONF" in kept.out and source.ask("DBSIZE") == len(KEYS)
+        kept = shoal(*MOVE, target.address, "--from", source.address)
+        assert "MISCONF" in kept.err and source.ask("DBSIZE") == len(KEYS)
 
 
 @pytest.mark.parametrize(
@@ -199,5 +203,5 @@ def test_a_cluster_is_recognized_without_info(servers, tmp_path):
 def test_a_move_deletes_behind_one_endpoint_for_many_shards(servers, shard_of, missing):
     source, target = servers
     with stand_in(source, shards_by(shard_of), lacks(missing, "MIGRATE")) as address:
-        assert shoal("import", target.address, "--from", address).status == 0
+        assert shoal(*MOVE, target.address, "--from", address).status == 0
     assert (source.ask("DBSIZE"), target.ask("DBSIZE")) == (0, len(KEYS))

@@ -3,19 +3,18 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from pathlib import Path
 
 import pytest
 import trio
 
-from shoal.cli.migration.key_mover import migrate_command
-from shoal.cli.network.addresses import Address
-from shoal.cli.transfer import direct_import, importer
+from shoal.cli.commands import import_keys
+from shoal.cli.transfer import importer
 from shoal.cli.transfer.arrivals import Arrivals
 from shoal.cli.transfer.comparison import Comparison
 from tests.cli.conftest import Outcome, client, shoal
 from tests.processes.nodes import Node, running_cluster, running_node, wait_until
 from tests.support.peers import REDIS7_SERVER, needs
-from tests.support.ports import HOST
 
 pytestmark = pytest.mark.processes
 
@@ -28,8 +27,10 @@ def servers(tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[Node]]:
     home = tmp_path_factory.mktemp("servers")
     with (
         running_node(home / "source") as source,
-        running_node(home / "target") as target,
-        running_cluster(home / "cluster", 2, 0, "--cluster-node-timeout", "300000") as shards,
+        running_node(home / "target", "--save", "3600 1") as target,
+        running_cluster(
+            home / "cluster", 2, 0, "--cluster-node-timeout", "300000", "--save", "3600 1"
+        ) as shards,
     ):
         yield [source, target, *shards]
 
@@ -41,7 +42,8 @@ def emptied(node: Node) -> Node:
 
 
 @pytest.fixture
-def source(servers: list[Node]) -> Node:
+def source(servers: list[Node], monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Node:
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
     return emptied(servers[0])
 
 
@@ -69,7 +71,7 @@ def sizes(*nodes: Node) -> list[int]:
 
 
 def move(source: Node, target: Node, *options: str) -> Outcome:
-    return shoal("import", target.address, "--from", source.address, *options)
+    return shoal("cli", "--cluster", "import", target.address, "--from", source.address, *options)
 
 
 def before(monkeypatch: pytest.MonkeyPatch, owner: object, name: str, step: Callable[[], object]) -> None:
@@ -101,9 +103,10 @@ def test_keys_with_one_hash_tag_must_fit_on_their_primary(source, shards, policy
 def test_a_forced_import_into_a_small_cache_counts_what_is_held_and_keeps_the_source(source, target):
     fill(source)
     limit(target, "1mb")
-    done = move(source, target, "--force")
+    done = move(source, target, "--force", "--copy")
     assert (done.status, "[OK]" in done.out, sizes(source)) == (1, False, [KEYS])
     assert done.lines[-1] == f"Imported {target.ask('DBSIZE')} keys."
+    assert (move(source, target, "--force").status, sizes(source)) == (1, [KEYS])
     limit(target, "10mb")
     assert (move(source, target).status, sizes(source, target)) == (0, [0, KEYS])
 
@@ -129,12 +132,6 @@ def test_the_count_does_not_wait_for_ever_for_a_target_with_nothing_to_evict(sou
     assert move(source, target, "--copy").lines[-1] == f"[OK] Imported {KEYS} keys."
 
 
-def test_an_import_says_whether_it_copies_or_moves(source, target):
-    source.ask("SET", "key", "value")
-    assert "Copying about 1 key." in move(source, target, "--copy").lines
-    assert "Moving about 1 key." in move(source, target).lines
-
-
 def test_refused_keys_stay_on_the_source(source, target):
     fill(source)
     limit(target, "1mb", "noeviction")
@@ -143,14 +140,13 @@ def test_refused_keys_stay_on_the_source(source, target):
     assert len({*source.ask("KEYS", "*"), *target.ask("KEYS", "*")}) == KEYS
 
 
-@pytest.mark.parametrize("moment", ["send", "delete_copied"])
-def test_a_target_that_fills_after_the_check_costs_no_key(source, target, monkeypatch, moment):
+@pytest.mark.parametrize("step", [(importer.Importer, "send"), (import_keys, "delete_from_source")])
+def test_a_target_that_fills_after_the_check_costs_no_key(source, target, monkeypatch, step):
     fill(source)
     limit(target, "4mb")
-    before(monkeypatch, importer.Importer, moment, lambda: limit(target, "1mb"))
-    done = move(source, target, "--json")
-    assert (done.status, sizes(source)) == (1, [KEYS])
-    assert done.document["imported_keys"] + done.document["missing_keys"] == KEYS
+    before(monkeypatch, *step, lambda: limit(target, "1mb"))
+    done = move(source, target)
+    assert (done.status, "the target is full" in done.err, sizes(source)) == (1, True, [KEYS])
 
 
 def test_a_repeated_import_compares_the_keys_in_batches(source, target, monkeypatch):
@@ -183,13 +179,13 @@ def test_no_write_between_the_copy_and_the_deletion_is_lost(source, target, monk
     source.ask("MSET", "value", "old", "expiry", "old", "target", "old", "same", "old")
     source.ask("EXPIRE", "expiry", 100_000)
     limit(target, "10mb")
-    before(monkeypatch, importer.Importer, "delete_copied", write)
-    assert move(source, target, "--json").document["written_meanwhile"] == 0
+    before(monkeypatch, import_keys, "delete_from_source", write)
+    assert move(source, target).status == 0
     assert (sizes(source), target.ask("TTL", "expiry")) == ([0], -1)
     assert target.ask("MGET", "value", "target", "same") == ["old+", "new", "old"]
 
 
-def test_keys_that_expire_meanwhile_are_no_failure(source, target, monkeypatch):
+def test_keys_that_expire_meanwhile_are_not_missing_but_an_eviction_is_an_error(source, target, monkeypatch):
     def expire_and_evict():
         wait_until(lambda: not target.ask("EXISTS", "brief"), "the key has expired")
         target.ask("SET", "other", "x" * 2_000_000, "EX", 100_000)
@@ -200,23 +196,23 @@ def test_keys_that_expire_meanwhile_are_no_failure(source, target, monkeypatch):
     limit(target, "1mb", "volatile-lru")
     before(monkeypatch, importer.Importer, "send", lambda: source.ask("PEXPIRE", "brief", 500))
     before(monkeypatch, Arrivals, "count", expire_and_evict)
-    done = move(source, target)
-    assert (done.status, done.lines[-1]) == (0, "[OK] Imported 1 key.")
+    done = move(source, target, "--copy")
+    assert (done.status, done.lines[-1]) == (1, "Imported 1 key.")
     assert "evicted 1 other key" in done.out
 
 
-@pytest.mark.parametrize("lacking", ["-eval -watch", "-eval -multi", "-del -unlink", "-dump"])
+@pytest.mark.parametrize("lacking", ["-eval -watch", "-eval -multi", "-del -unlink"])
 def test_a_source_that_cannot_delete_safely_keeps_its_keys(source, target, lacking):
     source.ask("SET", "key", 1)
     source.ask("ACL", "SETUSER", "mover", "reset", "on", ">secret", "~*", "+@all", *lacking.split())
     limit(target, "10mb")
     done = move(source, target, "--from-user", "mover", "--from-pass", "secret")
-    assert (done.status, "keeps 1 key" in done.out, sizes(source, target)) == (0, True, [1, 1])
+    assert (done.status, "a move needs DEL" in done.err, sizes(source, target)) == (1, True, [1, 1])
 
 
 @pytest.mark.parametrize(
     "rules",
-    ["+info +scan +dump +pttl +del +@transaction", "+@all -del", "+info +scan +migrate", "+info +@keyspace"],
+    ["+info +scan +dump +pttl +del +@transaction", "+@all -del", "+@all -dump"],
 )
 def test_a_move_needs_only_one_way_to_delete(source, target, rules):
     source.ask("SET", "key", 1)
@@ -231,59 +227,73 @@ def test_the_source_keeps_the_keys_that_a_cache_does_not_confirm(source, target)
     target.ask("ACL", "SETUSER", "mover", "reset", "on", ">secret", "~*", "+@all", "-exists")
     limit(target, "10mb")
     done = move(source, target, "--user", "mover", "-a", "secret")
-    assert ("refuses EXISTS" in done.out, sizes(source, target)) == (True, [1, 1])
-
-
-def test_a_move_into_a_target_without_a_limit_needs_no_confirmation(source, target):
-    source.ask("MSET", "new", 1, "equal", 1, "other", 1)
-    target.ask("MSET", "equal", 1, "other", 2)
-    target.ask("ACL", "SETUSER", "mover", "reset", "on", ">secret", "~*", "+@all", "-exists")
-    done = move(source, target, "--user", "mover", "-a", "secret", "--json")
-    assert done.document["conflicts"] == source.ask("KEYS", "*") == ["other"]
-    assert target.ask("MGET", "new", "equal", "other") == ["1", "1", "2"]
+    assert ("has not confirmed" in done.out, sizes(source, target)) == (True, [1, 1])
 
 
 @pytest.mark.parametrize("policy", ["allkeys-lru", "noeviction"])
-def test_a_standalone_target_gets_all_databases_and_linked_series(source, target, policy):
+def test_a_move_takes_linked_series_and_like_redis_cli_only_database_0(source, target, policy):
     limit(target, "10mb", policy)
     with client(source.address, db=5) as other:
         other.set("key", "five")
     for command in ("TS.CREATE {a}1", "TS.CREATE {a}2", "TS.CREATERULE {a}1 {a}2 AGGREGATION MAX 10"):
         source.ask(*command.split())
-    assert move(source, target).lines[-1] == "[OK] Imported 3 keys."
-    with client(target.address, db=5) as other:
-        assert (other.get("key"), source.info("keyspace")) == ("five", {})
+    assert move(source, target).lines[-1] == "[OK] Imported 2 keys."
+    with client(source.address, db=5) as other:
+        assert (other.get("key"), sizes(source, target)) == ("five", [0, 2])
 
 
 def test_keys_of_a_database_that_the_target_lacks_are_counted(source, shards):
     source.ask("SET", "key", 0)
     with client(source.address, db=5) as other:
         other.mset({"a": 1, "b": 2})
-    assert move(source, shards[0], "--copy", "--json").document["skipped_keys"] == 2
-    done = move(source, shards[0])
-    assert (done.status, done.lines[-1]) == (0, "Imported 1 key. Left out 2 keys of other databases.")
+    command = ("import", shards[0].address, "--from", source.address)
+    assert shoal(*command, "--json").document["skipped_keys"] == 2
+    done = shoal(*command)
+    assert (done.status, done.lines[-1]) == (1, "Imported 1 key. Left out 2 keys of other databases.")
+    assert shoal(*command, "--match", "k*").status == 0
+
+
+def test_a_cache_takes_keys_of_unknown_size_only_by_force(source, target):
+    source.ask("SET", "key", 1)
+    source.ask("ACL", "SETUSER", "mover", "reset", "on", ">secret", "~*", "+@all", "-memory")
+    limit(target, "10mb")
+    options = ("--copy", "--from-user", "mover", "--from-pass", "secret")
+    assert ("may evict" in move(source, target, *options).err, sizes(target)) == (True, [0])
+    assert (move(source, target, *options, "--force").status, sizes(target)) == (0, [1])
+
+
+@pytest.mark.parametrize("files", [("--save", "3600 1"), ("--appendonly", "yes", "--appendfsync", "no")])
+def test_moved_keys_survive_a_crash_of_the_target(source, tmp_path, files):
+    fill(source)
+    with running_node(tmp_path / "target", *files) as target:
+        assert (move(source, target).status, sizes(source)) == (0, [0])
+        target.kill()
+        for log in target.directory.glob("appendonlydir/*.incr.aof"):  # it was never synced
+            log.write_bytes(b"")
+        target.start()
+        assert sizes(target) == [KEYS]
+
+
+def test_a_move_needs_a_target_that_can_save_and_a_source_that_is_no_cluster(source, shards, tmp_path):
+    fill(source)
+    with running_node(tmp_path / "target", "--save", "") as target:
+        for origin, reason in ((source, "no AOF and no save points"), (shards[0], "a node of a cluster")):
+            refused = move(origin, target)
+            assert (reason in refused.err, "--cluster-copy" in refused.err, sizes(target)) == (
+                True,
+                True,
+                [0],
+            )
+        target.ask("CONFIG", "SET", "save", "3600 1")
+        (target.directory / "dump.rdb").mkdir()
+        assert ("failed to save" in move(source, target).err, sizes(source)) == (True, [KEYS])
+        (target.directory / "dump.rdb").rmdir()
 
 
 def test_a_server_is_not_moved_into_itself(source):
     source.ask("SET", "key", 1)
     assert "is the source itself" in shoal("import", source.port, "--from", source.address, "--replace").err
     assert sizes(source) == [1]
-
-
-@pytest.mark.parametrize("is_itself", [True, False])
-def test_no_key_leaves_if_migrate_finds_another_server_at_the_address(
-    source, target, shards, monkeypatch, is_itself
-):
-    def lead_astray(address, *arguments):
-        return migrate_command(Address(HOST, (source if is_itself else shards[0]).port), *arguments)
-
-    source.ask("SET", "b", 1)
-    source.ask("ACL", "SETUSER", "mover", "reset", "on", ">secret", "~*", "+@all", "-dump")
-    monkeypatch.setattr(direct_import, "migrate_command", lead_astray)
-    timeout = ("--timeout", "200") if is_itself else ()  # a server does not answer its own MIGRATE
-    done = move(source, target, "--replace", "--from-user", "mover", "--from-pass", "secret", *timeout)
-    assert "does not reach the target" in done.err
-    assert sizes(source, target) == [1, 0]
 
 
 def test_a_user_who_cannot_read_is_told_what_an_import_needs(source, target):
@@ -371,7 +381,7 @@ def test_tables_that_are_read_or_written_meanwhile_leave_the_source(target, tmp_
         redis.ask("HSET", "hash", *(word for member in members for word in (member, 1)))
         redis.ask("EXPIRE", "lasting", 100_000)
         limit(target, "10mb")
-        before(monkeypatch, importer.Importer, "delete_copied", use)
+        before(monkeypatch, import_keys, "delete_from_source", use)
         monkeypatch.setattr(Comparison, "compare_keys", compare_and_write)
         assert (move(redis, target, "--pipeline", "10").status, sizes(redis, target)) == (0, [0, 5])
         assert [target.ask("SISMEMBER", key, "new") for key in ("written", "late")] == [1, 1]

@@ -11,7 +11,8 @@ from unittest.mock import AsyncMock
 import pytest
 
 from shoal.cli.commands import import_keys
-from shoal.cli.errors import CliError
+from shoal.cli.declarations.data import Import
+from shoal.cli.errors import CliError, ConnectionLostError
 from shoal.cli.network.client import Client
 from shoal.cli.transfer import dataset
 from shoal.cli.transfer.importer import Importer
@@ -43,10 +44,11 @@ class Scene:
     """A source with KEYS, and a cluster that it cannot reach.
 
     The simulator has no standalone servers, so the source is a single shard, which serves the same commands.
+    The tool runs as `shoal cli --cluster import`, so it moves the keys unless it gets --copy.
     """
 
     def __init__(self, monkeypatch, replicas=(0, 0), **directives):
-        self.cluster = cluster = Cluster(0, replicas, **directives)
+        self.cluster = cluster = Cluster(0, replicas, save=((3600, 1),), **directives)
         self.node = Node(
             cluster.network,
             cluster.rng,
@@ -82,6 +84,12 @@ class Scene:
                 self._steps.pop(0)[1]()
             return replies
 
+        def bind_as_redis_cli(command, options, *arguments):
+            options.as_redis_cli = True
+            return bind(command, options, *arguments)
+
+        bind = Import.bind
+        monkeypatch.setattr(Import, "bind", bind_as_redis_cli)
         monkeypatch.setattr(Client, "call_many", observed)
 
     def source(self, *command):
@@ -114,6 +122,9 @@ class Scene:
             return original(*arguments, **options)
 
         self._monkeypatch.setattr(owner, method, run)
+
+    def before_deletion(self, step):
+        self.before("delete_from_source", step, import_keys)
 
     def run(self, *options, database=0, first=None):
         url = f"redis://{self.node.host}:{PORT}/{database}"
@@ -152,7 +163,7 @@ def small_limits(monkeypatch):
 
 
 @pytest.mark.parametrize("rules", ["+@all", "-eval", "-pexpiretime -memory -unlink", "-eval -time -unlink"])
-def test_a_key_that_changes_after_its_copy_is_copied_again(scene, rules, journals):
+def test_a_key_that_changes_after_its_copy_is_copied_again(scene, rules):
     def write():
         scene.source("SET", "key:0", "new")
         scene.source("EXPIRE", "key:1", 1000)
@@ -162,12 +173,11 @@ def test_a_key_that_changes_after_its_copy_is_copied_again(scene, rules, journal
 
     scene.forbid(rules)
     scene.source("EXPIRE", "key:2", 1000)
-    scene.before("delete_copied", write)
+    scene.before_deletion(write)
     assert scene.run()["conflicts"] == ["key:3"]
     assert scene.source("KEYS", "*") == ["key:3"]
     assert scene.values()[:4] == ["new", "old", "old", "theirs"]
     assert 0 < scene.target("TTL", "key:1") < 2000 < scene.target("TTL", "key:2")
-    assert not list(journals.glob("*.sqlite"))
 
 
 def test_a_write_just_before_the_transaction_is_not_deleted(scene):
@@ -193,7 +203,7 @@ def test_a_write_to_the_target_just_before_an_update_is_kept(scene, rules):
         scene.target("SET", "key:0", "theirs")
 
     scene.cluster.ask(scene.owner("key:0"), "ACL", "SETUSER", "default", rules)
-    scene.before("delete_copied", lambda: scene.source("SET", "key:0", "ours"))
+    scene.before_deletion(lambda: scene.source("SET", "key:0", "ours"))
     if rules == "+eval":
         scene.before("_update_by_script", write, KeyWriter, when=bool)
     else:
@@ -203,17 +213,18 @@ def test_a_write_to_the_target_just_before_an_update_is_kept(scene, rules):
 
 
 def test_a_hot_key_stays_and_is_no_conflict_in_the_next_run(scene):
-    scene.before("delete_copied", lambda: scene.source("APPEND", "key:0", "+"))
-    for _ in range(3):
+    scene.before_deletion(lambda: scene.source("APPEND", "key:0", "+"))
+    for _ in range(2):
         scene.after("EVAL", lambda: None)  # the attempt to delete it
         scene.after("EVAL", lambda: scene.source("APPEND", "key:0", "+"))
-    assert scene.run()["written_meanwhile"] == 1
+    assert "keeps 1 key" in scene.run()["errors"][-1]
     assert scene.run()["conflicts"] == []
-    assert (scene.source("DBSIZE"), scene.target("GET", "key:0")) == (0, "old++++")
+    assert (scene.source("DBSIZE"), scene.target("GET", "key:0")) == (0, "old+++")
 
 
 def test_a_server_that_was_not_recognized_by_its_run_id_is_not_moved_into_itself(scene, monkeypatch):
     monkeypatch.setattr(import_keys, "_refuse_same_process", AsyncMock())
+    scene.source("CONFIG", "SET", "save", "3600 1")
     with pytest.raises(CliError, match="is the source itself"):
         scene.run(first=scene.node)
     assert scene.source("DBSIZE") == len(KEYS)
@@ -222,8 +233,8 @@ def test_a_server_that_was_not_recognized_by_its_run_id_is_not_moved_into_itself
 # --- resuming ------------------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("options", [(), ("--replace",), ("--copy",)])
-def test_a_resumed_import_destroys_no_value_of_either_side(scene, options, journals):
+@pytest.mark.parametrize("options", [(), ("--copy",)])
+def test_a_resumed_import_destroys_no_value_of_either_side(scene, options):
     scene.before("confirm", kill)
     scene.run_until_killed(*options)
     scene.source("SET", "key:0", "ours")
@@ -232,7 +243,6 @@ def test_a_resumed_import_destroys_no_value_of_either_side(scene, options, journ
     assert (report["conflicts"], report["imported_keys"]) == (["key:1"], len(KEYS) - 1)
     assert scene.values()[:3] == ["ours", "theirs", "old"]
     assert scene.source("GET", "key:1") == "old"
-    assert bool(list(journals.glob("*.sqlite"))) == ("--copy" in options)
 
 
 @pytest.mark.parametrize("value", ["small", "large" * 1000], ids=["small", "large"])
@@ -256,8 +266,8 @@ def test_keys_that_are_deleted_after_their_copy_are_named(scene, rules):
     scene.before("confirm", kill)
     scene.run_until_killed()
     scene.source("RENAME", "key:0", "renamed")
-    scene.before("delete_copied", delete)
-    assert "since the copy, such as key:0, key:1." in scene.run()["warnings"][-1]
+    scene.before_deletion(delete)
+    assert "since the copy, such as key:0, key:1." in scene.run()["errors"][-1]
 
 
 def test_a_write_whose_reply_the_killed_tool_never_saw_is_no_conflict(scene):
@@ -273,7 +283,7 @@ def test_ctrl_c_lets_the_current_batch_finish(scene, journals):
     with pytest.raises(BaseExceptionGroup) as caught:
         scene.run()
     assert caught.group_contains(KeyboardInterrupt)
-    with open_journal(*journals.glob("*.sqlite"), None) as journal:
+    with open_journal(*journals.glob("*.sqlite")) as journal:
         (entries,) = journal.batches_of_earlier_runs()
     assert [bool(entry.incarnation) for entry in entries] == [True] * len(KEYS)
 
@@ -283,6 +293,16 @@ def test_a_key_that_is_created_anew_after_its_move_does_not_replace_the_moved_va
     scene.run_until_killed()
     assert scene.source("INCR", "key:0") == 1
     assert (scene.run()["conflicts"], set(scene.values())) == (["key:0"], {"old"})
+
+
+def test_a_key_that_is_created_after_an_unanswered_deletion_does_not_replace_the_moved_value(scene):
+    def create_and_lose_the_reply():
+        scene.source("SET", "key:0", "new")
+        raise ConnectionLostError("lost")
+
+    scene.after("EVAL", create_and_lose_the_reply)
+    assert not scene.run()["ok"]
+    assert (set(scene.values()), scene.source("KEYS", "*")) == ({"old"}, ["key:0"])
 
 
 def test_the_journal_of_release_0_5_is_resumed(scene, journals):
@@ -306,7 +326,7 @@ def test_a_journal_that_is_in_use_or_damaged_stops_the_import(scene, journals):
     scene.before("confirm", kill)
     scene.run_until_killed()
     (path,) = journals.glob("*.sqlite")
-    with open_journal(path, None), pytest.raises(CliError, match="already running"):
+    with open_journal(path), pytest.raises(CliError, match="already running"):
         scene.run()
     path.write_text("damaged" * 1000)
     with pytest.raises(CliError, match="cannot use the import's journal"):
@@ -422,7 +442,7 @@ def test_a_large_list_that_shifts_while_it_is_read_arrives_whole(scene, small_li
 def test_a_large_set_that_changes_while_it_is_read_is_not_dumped(scene, small_limits):
     scene.source(*LARGE["set"][0])
     scene.after("SADD", lambda: scene.source("SADD", "large", "new"))
-    assert "changed while it was read" in scene.run("--copy")["warnings"][0]
+    assert "changed while it was read" in scene.run("--copy")["errors"][0]
     assert set(scene.target("SMEMBERS", "large")) >= set(MEMBERS)
     assert not any(["DUMP", "large"] in pipeline for pipeline in scene.pipelines)
 
@@ -435,13 +455,12 @@ def test_a_large_value_starts_again_if_the_target_loses_its_first_chunks(scene, 
     assert (scene.target("SCARD", "large"), scene.target("TTL", "large")) == (len(MEMBERS), -1)
 
 
-def test_a_large_value_is_hidden_until_it_is_whole_and_stays_if_it_changes(scene, small_limits):
+def test_a_large_value_is_hidden_until_it_is_whole_and_is_copied_again_if_it_changes(scene, small_limits):
     scene.source(*LARGE["list"][0])
     scene.after("RPUSH", kill)
     scene.run_until_killed()
     assert not scene.target("EXISTS", "large")
-    scene.before("delete_copied", lambda: scene.source("LSET", "large", 0, "new"))
-    assert scene.run()["written_meanwhile"] == 1
+    scene.before_deletion(lambda: scene.source("LSET", "large", 0, "new"))
     assert (scene.run()["conflicts"], scene.source("DBSIZE")) == ([], 0)
     assert scene.target("LRANGE", "large", 0, -1) == ["new", *MEMBERS[1:]]
     assert not scene.cluster.ask(scene.owner("large"), "KEYS", "shoal-*")

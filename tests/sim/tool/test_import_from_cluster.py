@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from shoal.cli.errors import CliError, ConnectionLostError
+from shoal.cli.errors import CliError
 from shoal.cli.network.client import Client
 from shoal.cli.transfer import dataset, scan
 from shoal.cli.values import chunks
@@ -80,11 +80,11 @@ class Scene:
         assert not self._steps
         return report
 
-    def check_import(self, *options):
-        report = self.run(*options)
+    def check_import(self):
+        report = self.run()
         assert self.ask(self.target, "MGET", *KEYS) == KEYS
         assert (report["ok"], report["imported_keys"], report["warnings"]) == (True, len(KEYS), [])
-        assert self.source_keys() == (KEYS if "--copy" in options else [])
+        assert self.source_keys() == KEYS
 
     def source_keys(self):
         self.cluster.run(100)
@@ -118,7 +118,7 @@ def test_slots_that_move_to_a_scanned_node_are_not_missed(scene, protocol):
             scene.move(protocol, slot, scene.last, scene.first)
 
     scene.after("SCAN", scene.last, move_a_listed_slot_and_a_later_one)
-    scene.check_import("--copy")
+    scene.check_import()
 
 
 @both_protocols
@@ -126,13 +126,11 @@ def test_a_slot_that_is_away_while_the_cursor_passes_it_is_not_missed(scene, pro
     slot = scene.slots_of(scene.last)[1]
     scene.after("SCAN", scene.last, lambda: scene.move(protocol, slot, scene.last, scene.first))
     scene.after("SCAN", scene.last, lambda: scene.move(protocol, slot, scene.first, scene.last))
-    scene.check_import("--copy")
+    scene.check_import()
 
 
-@pytest.mark.parametrize("rules", ["+eval", "-eval"])
-def test_a_slot_that_stays_open_is_moved_from_both_of_its_nodes(scene, rules):
+def test_a_slot_that_stays_open_is_copied_from_both_of_its_nodes(scene):
     slot = scene.slots_of(scene.last)[1]
-    scene.forbid(*DENIED, rules)
     scene.after("SCAN", scene.last, lambda: scene.open_slot(slot, scene.last, scene.first))
     scene.check_import()
 
@@ -169,7 +167,7 @@ def test_a_shard_is_scanned_again_on_its_next_primary(monkeypatch, event):
 
     scene = Scene(monkeypatch, replicas=1)
     scene.after("DUMP", scene.first, happen)
-    scene.check_import("--copy")
+    scene.check_import()
 
 
 def test_a_primary_that_has_restarted_empty_does_not_pass_for_its_shard(monkeypatch):
@@ -184,7 +182,7 @@ def test_a_primary_that_has_restarted_empty_does_not_pass_for_its_shard(monkeypa
 
     scene = Scene(monkeypatch, replicas=1)
     scene.after("DUMP", scene.last, restart_before_the_replica_can_take_over)
-    scene.check_import("--copy")
+    scene.check_import()
 
 
 def test_a_large_value_starts_again_on_the_node_to_which_it_moves(scene, monkeypatch):
@@ -198,29 +196,29 @@ def test_a_large_value_starts_again_on_the_node_to_which_it_moves(scene, monkeyp
         "LRANGE", scene.last, lambda: scene.open_slot(key_slot(key.encode()), scene.last, scene.first, 9)
     )
     assert scene.run()["warnings"] == []
-    assert (scene.ask(scene.target, "LRANGE", key, 0, -1), scene.source_keys()) == (members, [])
+    assert (scene.ask(scene.target, "LRANGE", key, 0, -1)) == members
 
 
-def test_a_key_that_is_created_after_an_unanswered_deletion_does_not_replace_the_moved_value(scene):
-    def create_and_lose_the_reply():
-        scene.ask(scene.last, "SET", key, "new")
-        raise ConnectionLostError("lost")
-
-    key = scene.ask(scene.last, "RANDOMKEY")
-    scene.after("EVAL", scene.last, create_and_lose_the_reply)
-    assert scene.run()["written_meanwhile"] == 1
-    assert (scene.ask(scene.target, "MGET", *KEYS), scene.source_keys()) == (KEYS, [key])
-
-
-def test_an_import_resumes_through_another_node_and_only_with_the_same_pattern(scene):
+def test_an_import_resumes_through_another_node_and_with_another_pattern(scene):
     scene.after("SCAN", scene.last, fail_with(CliError("killed")))
     with pytest.raises(CliError, match="killed"):
         scene.run()
     report = scene.run("--match", "*0")
     assert (report["imported_keys"], report["warnings"]) == (len(KEYS) // 4, [])
-    assert scene.source_keys() == [key for key in KEYS if not key.endswith("0")]
 
     key = scene.ask(scene.first, "RANDOMKEY")
     scene.ask(scene.first, "SET", key, "new")
     assert scene.run(seed=scene.last)["conflicts"] == []
-    assert (scene.ask(scene.target, "GET", key), scene.source_keys()) == ("new", [])
+    assert scene.ask(scene.target, "GET", key) == "new"
+
+
+def test_a_deletion_is_pruned_unless_a_failover_could_hide_evictions(monkeypatch):
+    scene = Scene(monkeypatch, replicas=1)
+    scene.run()
+    first, second, *_ = scene.ask(scene.first, "KEYS", "*")
+    scene.ask(scene.first, "DEL", first)
+    assert scene.run("--prune")["pruned_keys"] == 1
+    scene.ask(scene.first, "DEL", second)
+    scene.ask(scene.replica_of(scene.first), "CLUSTER", "FAILOVER")
+    scene.cluster.run(1000)
+    assert scene.run("--prune")["orphaned"] == [second]

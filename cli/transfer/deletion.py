@@ -1,10 +1,9 @@
-"""Delete copied keys from the source of an import, unless they have changed since the copy.
+"""Delete keys on one side of an import, unless they have changed. Pruning and moving both end here.
 
 The comparison and the deletion are atomic. A script is the first choice, because it decides for each key,
-and works on a full server. WATCH serves for sources without scripts, and for values that are read in chunks.
+and works on a full server. WATCH serves for servers without scripts, and for values that are read in chunks.
 
-A deletion whose reply is lost is not sent again. A client may have created the key again, and that value
-would pass for an update of the moved one.
+A deletion whose reply is lost is not sent again, because a client may have created the key again.
 """
 
 from __future__ import annotations
@@ -55,46 +54,35 @@ _READ_STREAM_STATE = f"return redis.call('TYPE', KEYS[1]).ok == 'stream' and {_S
 _DELETE_UNCHANGED_STREAM = f"return {_STREAM_STATE} == ARGV[1] and redis.call('DEL', KEYS[1]) or 0"
 
 
-class DeletionRefusedError(ReplyError):
-    def __init__(self, reason: str, untouched: list[Entry]) -> None:
-        super().__init__(reason)
-        self.untouched = untouched
-        """The entries whose keys were certainly not deleted."""
-
-
-async def delete_unchanged(source: Dataset, entries: Sequence[Entry]) -> list[Entry]:
+async def delete_unchanged(side: Dataset, entries: Sequence[Entry]) -> list[Entry]:
     """Delete one batch, and return the entries of the keys that have changed, are gone or were not reached.
 
-    Raises DeletionRefusedError if the source allows no safe way to delete.
+    Each entry's `source` is the expected fingerprint. Raises ReplyError if there is no safe way to delete.
     """
     if not entries:
         return []
-    await source.clock.synchronize(entries[0].key)
-    deletion = _Deletion(source, entries)
-    dumped = {entry.key for entry in entries if source.has_dump and not entry.source.is_chunked}
+    await side.clock.synchronize(entries[0].key)
+    deletion = _Deletion(side, entries)
+    dumped = {entry.key for entry in entries if side.has_dump and not entry.source.is_chunked}
     chunked = [entry for entry in entries if entry.source.is_chunked]
     deletion.refused += [
         entry for entry in entries if entry.key not in dumped and not entry.source.is_chunked
     ]
-    await source.on_owners([entry.key for entry in entries if entry.key in dumped], deletion.run_script)
-    try:
-        for group in _group_by_slot(source, deletion.refused):
-            for start in range(0, len(group), _WATCHED_KEYS):
-                await deletion.run_watched(group[start : start + _WATCHED_KEYS])
-        for entry in chunked:
-            await deletion.run_watched([entry])
-    except ReplyError as error:
-        untouched = [entry for entry in entries if entry.key not in deletion.attempted]
-        raise DeletionRefusedError(str(error), untouched) from error
-    survivors, _ = await compare_with_source(source, deletion.in_doubt)
+    await side.on_owners([entry.key for entry in entries if entry.key in dumped], deletion.run_script)
+    for group in _group_by_slot(side, deletion.refused):
+        for start in range(0, len(group), _WATCHED_KEYS):
+            await deletion.run_watched(group[start : start + _WATCHED_KEYS])
+    for entry in chunked:
+        await deletion.run_watched([entry])
+    survivors, _ = await compare_entries(side, deletion.in_doubt)
     return deletion.changed + survivors
 
 
-def _group_by_slot(source: Dataset, entries: Sequence[Entry]) -> list[list[Entry]]:
+def _group_by_slot(side: Dataset, entries: Sequence[Entry]) -> list[list[Entry]]:
     """Group the keys that one command may name. Those of an open slot can be on two nodes."""
-    if not source.is_sharded:
+    if not side.is_sharded:
         return [list(entries)]
-    open_slots = {slot for node in source.cluster.view.primaries for slot, _ in node.entry.migrating}
+    open_slots = {slot for node in side.cluster.view.primaries for slot, _ in node.entry.migrating}
     groups: dict[int | bytes, list[Entry]] = {}
     for entry in entries:
         slot = key_slot(entry.key)
@@ -119,8 +107,8 @@ def _split_for(reply: Reply, entries: Sequence[Entry]) -> list[list[Entry]]:
 class _Deletion:
     """Deletes the keys of one batch, and collects those that may remain."""
 
-    def __init__(self, source: Dataset, entries: Sequence[Entry]) -> None:
-        self._source = source
+    def __init__(self, side: Dataset, entries: Sequence[Entry]) -> None:
+        self._side = side
         self._entries = {entry.key: entry for entry in entries}
         self._command = "UNLINK"
         self.changed: list[Entry] = []
@@ -128,13 +116,9 @@ class _Deletion:
         """The script cannot delete these."""
         self.in_doubt: list[Entry] = []
         """The reply to their deletion was lost."""
-        self.attempted: set[bytes] = set()
-        """The keys of all pipelines in which a script or a transaction may have run."""
 
     async def run_script(self, link: KeyClient, keys: Sequence[bytes]) -> Failures:
-        return await self._run_scripts(
-            link, _group_by_slot(self._source, [self._entries[key] for key in keys])
-        )
+        return await self._run_scripts(link, _group_by_slot(self._side, [self._entries[key] for key in keys]))
 
     async def _run_scripts(self, link: KeyClient, groups: list[list[Entry]]) -> Failures:
         entries = [entry for group in groups for entry in group]
@@ -154,7 +138,7 @@ class _Deletion:
         return failures | await self._run_scripts(link, smaller) if smaller else failures
 
     def _script_call(self, entries: Sequence[Entry]) -> Command:
-        clock = self._source.clock
+        clock = self._side.clock
         arguments: list[Argument] = [clock.expiry_command, clock.expiry_base_ms, clock.tolerance_ms]
         for entry in entries:
             arguments += entry.source
@@ -163,7 +147,7 @@ class _Deletion:
     async def run_watched(self, entries: Sequence[Entry]) -> None:
         """Delete in a transaction. One hot key aborts it for all, so each half then gets its own."""
         try:
-            aborted = await self._source.on_owner(entries[0].key, partial(self._run_transaction, entries))
+            aborted = await self._side.on_owner(entries[0].key, partial(self._run_transaction, entries))
         except ReplyError as error:
             if not (parts := _split_for(error, entries)):
                 raise
@@ -180,7 +164,7 @@ class _Deletion:
         """Compare and delete keys under WATCH. If that is aborted, return those that were to be deleted."""
         await link.call("WATCH", *(entry.key for entry in entries))
         states = await _read_stream_states(link, [entry for entry in entries if entry.source.is_chunked])
-        unchanged, changed = await compare_with_source(self._source, entries)
+        unchanged, changed = await compare_entries(self._side, entries)
         scripted = [entry for entry in unchanged if entry.key in states]
         others = [entry for entry in unchanged if entry.key not in states]
         types = await link.call_many([("TYPE", entry.key) for entry in others])
@@ -205,19 +189,16 @@ class _Deletion:
             return unchanged
         results = expect_list(replies[-1], "deleting keys")
         self.changed += [entry for entry, deleted in zip(scripted, results, strict=False) if deleted != 1]
-        self.changed += await _restore_changed(self._source, streams, results[len(scripted) :])
+        self.changed += await _restore_changed(self._side, streams, results[len(scripted) :])
         return []
 
     async def _send_once(self, link: KeyClient, commands: list[Command], entries: list[Entry]) -> list[Reply]:
         """Send the commands that delete these keys. If the replies are lost, there are none."""
         try:
-            replies = await link.call_many(commands, timeout=self._source.timeout)
+            return await link.call_many(commands, timeout=self._side.timeout)
         except ConnectionLostError:
             self.in_doubt += entries
-            replies = []
-        if not replies or any(isinstance(reply, list) for reply in replies):
-            self.attempted.update(entry.key for entry in entries)
-        return replies
+            return []
 
 
 async def _read_stream_states(link: KeyClient, entries: Sequence[Entry]) -> dict[bytes, bytes]:
@@ -233,9 +214,7 @@ async def _read_stream_states(link: KeyClient, entries: Sequence[Entry]) -> dict
     return states
 
 
-async def _restore_changed(
-    source: Dataset, streams: Sequence[Entry], payloads: Sequence[Reply]
-) -> list[Entry]:
+async def _restore_changed(side: Dataset, streams: Sequence[Entry], payloads: Sequence[Reply]) -> list[Entry]:
     """Put back the deleted streams whose last payload differs from their copy, and return them.
 
     WATCH does not notice a change to a consumer group, so the transaction dumps each stream that it deletes.
@@ -243,8 +222,8 @@ async def _restore_changed(
     changed = []
     for entry, payload in zip(streams, payloads, strict=False):
         if isinstance(payload, bytes) and payload_digest(payload) != entry.source.digest:
-            ttl_ms = source.clock.ttl_ms(entry.source.expiry_ms)
-            replies = await source.call({entry.key: [("RESTORE", entry.key, ttl_ms, payload)]})
+            ttl_ms = side.clock.ttl_ms(entry.source.expiry_ms)
+            replies = await side.call({entry.key: [("RESTORE", entry.key, ttl_ms, payload)]})
             if isinstance(error := replies[entry.key][0], ReplyError):
                 raise CliError(
                     f"the target lacks the last change to the consumer groups of {text_of(entry.key)}, "
@@ -254,15 +233,15 @@ async def _restore_changed(
     return changed
 
 
-async def compare_with_source(source: Dataset, entries: Sequence[Entry]) -> tuple[list[Entry], list[Entry]]:
+async def compare_entries(side: Dataset, entries: Sequence[Entry]) -> tuple[list[Entry], list[Entry]]:
     """Return the entries whose keys are unchanged, and those whose keys have changed or are gone."""
-    batch, _ = await source.try_dump([entry.key for entry in entries if not entry.source.is_chunked])
+    batch, _ = await side.try_dump([entry.key for entry in entries if not entry.source.is_chunked])
     current = {value.key: value.fingerprint for value in batch.values()}
     unchanged: list[Entry] = []
     changed: list[Entry] = []
     for entry in entries:
-        if entry.source.is_chunked and await source.read_expiry(entry.key) is not None:
-            current[entry.key] = await source.read_in_chunks(entry.key)
-        is_same = entry.key in current and source.is_same(entry.source, current[entry.key])
+        if entry.source.is_chunked and await side.read_expiry(entry.key) is not None:
+            current[entry.key] = await side.read_in_chunks(entry.key)
+        is_same = entry.key in current and side.is_same(entry.source, current[entry.key])
         (unchanged if is_same else changed).append(entry)
     return unchanged, changed
