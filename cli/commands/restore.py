@@ -33,7 +33,7 @@ from shoal.cli.topology.health import check_slots, print_check
 from shoal.cli.topology.info_fields import keys_by_database, parse_info
 from shoal.cli.topology.liveness import require_readable_owners
 from shoal.cli.topology.standalone import SingleConnection, StandaloneGroup
-from shoal.cli.transfer.arrivals import ArrivalCounts, open_arrivals, print_result
+from shoal.cli.transfer.arrivals import ArrivalCounts, open_arrivals
 from shoal.cli.transfer.conflicts import ConflictSummary, open_conflicts
 from shoal.cli.transfer.dataset import Dataset
 from shoal.cli.transfer.key_restorer import KeyRestorer
@@ -250,7 +250,7 @@ def _summarize(
     counts.report(printer)
     total = counts.held + (keys.total if replace else 0)
     what = f"{count(total, 'key')}{restorer.indexes.report()}"
-    print_result(printer, f"Would restore {what}. Nothing was changed." if dry_run else f"Restored {what}.")
+    printer.result(f"Would restore {what}. Nothing was changed." if dry_run else f"Restored {what}.")
     fields = counts.fields() | restorer.keys.unsupported.fields()
     printer.document({"restored_keys": total, "conflicts": keys.names, "dry_run": dry_run, **fields})
 
@@ -366,7 +366,7 @@ class Restorer:
             await self.keys.source.select(index)
             await self.keys.target.select(into)
             overlap = _slots_in(index, self._plan.overlap)
-            await self.keys.restore(_slots_in(index, slots), overlap, self._plan.tombstones)
+            await self.keys.restore(_slots_in(index, slots), overlap)
             if not self._dry_run:
                 await self._copy_split_rules()
 

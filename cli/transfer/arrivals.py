@@ -180,12 +180,6 @@ def _as_answers(replies: Column) -> dict[bytes, bool | None]:
     return {key: reply > 0 if isinstance(reply, int) else None for key, reply in replies.items()}
 
 
-def print_result(printer: Printer, text: str) -> None:
-    """Print the final line, with [OK] only if there was no error."""
-    show = printer.line if printer.errors else printer.ok
-    show(text)
-
-
 async def _wait_for_room(node: Client) -> None:
     """Wait until a node has evicted enough to be within `maxmemory`, or stops making progress.
 

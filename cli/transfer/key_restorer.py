@@ -47,7 +47,6 @@ class KeyRestorer:
         """The keys of the current batch that RESTORE has not taken."""
         self._comparison = Comparison(source, target)
         self._overlap = 0
-        self._tombstones: frozenset[bytes] = frozenset()
         self._seen: set[tuple[int, bytes]] = set()
         """The restored keys that a later snapshot may have too, with their databases."""
         self._receivers: dict[int, set[str]] = {}
@@ -56,14 +55,11 @@ class KeyRestorer:
         self.conflicts = conflicts
         self.disputed: list[bytes] = []
         """The keys that have different values in two snapshots."""
-        self.revived: set[bytes] = set()
-        """The restored keys that another snapshot lists as deleted."""
         self.unsupported = self._writer.unsupported
 
-    async def restore(self, slots: int, overlap: int, tombstones: frozenset[bytes]) -> None:
+    async def restore(self, slots: int, overlap: int) -> None:
         """Copy the selected database's keys in `slots`. Those in `overlap` may be in several snapshots."""
         self._overlap = overlap
-        self._tombstones = tombstones
         async with scan(self.source) as key_lists, aclosing(_in_slots(key_lists, slots)) as chosen:
             await run_pipeline(self.source, chosen, self)
 
@@ -151,8 +147,6 @@ class KeyRestorer:
         database = self.target.database
         self.restored += len(batch)
         self._arrivals.add(dict.fromkeys(batch.payloads, 0) | batch.expiries)
-        if self._tombstones and self.source.database == 0:
-            self.revived |= self._tombstones.intersection(batch.payloads)
         if self._overlap:
             self._seen.update((database, key) for key in batch.keys if self._overlap >> key_slot(key) & 1)
 
