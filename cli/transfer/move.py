@@ -28,6 +28,7 @@ from shoal.cli.transfer.scan import count_matching
 from shoal.cli.transfer.selection import Selection
 
 _ROUNDS = 3
+_SAVE_ATTEMPTS = 3
 _SAVING = ("rdb_bgsave_in_progress", "aof_rewrite_in_progress", "aof_rewrite_scheduled")
 _REMEDY = "add --cluster-copy to keep the keys on the source."
 
@@ -82,14 +83,13 @@ async def delete_from_source(
 
 async def _save(node: Client) -> None:
     """Write all keys to the files that the node loads at a restart. A save under way may lack some."""
-    while True:
+    for _ in range(_SAVE_ATTEMPTS):  # the node refuses if another save has just begun
         has_aof = (await _wait_for_saves(node)).get("aof_enabled") == "1"
         (reply,) = await node.call_many([("BGREWRITEAOF" if has_aof else "BGSAVE",)])
         if not isinstance(reply, ReplyError):
             break
-        if "in progress" not in str(reply) and "child process" not in str(reply):
-            raise ReplyError(f"{reply} (saving {node.address})")
-        await trio.sleep(POLL_SECONDS)
+    else:
+        raise ReplyError(f"{reply} (saving {node.address})")
     info = await _wait_for_saves(node)
     if info.get("aof_last_bgrewrite_status" if has_aof else "rdb_last_bgsave_status") != "ok":
         raise CliError(f"{node.address} has failed to save its keys; see its log")
