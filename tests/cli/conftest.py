@@ -26,6 +26,7 @@ from shoal.cli.main import main
 from tests.processes.launcher import SHOAL, TOOL, Process, launch, run
 from tests.processes.nodes import ask as ask_port
 from tests.processes.nodes import check_dataset
+from tests.support.data_warnings import check_status
 from tests.support.patience import DEADLINE_SECONDS, attempts
 from tests.support.peers import REDIS7_SERVER, needs
 from tests.support.ports import HOST, free_ports
@@ -67,6 +68,7 @@ def shoal(*arguments: object, input: str = "") -> Outcome:
         patch.setattr(sys, "stdin", io.StringIO(input))
         patch.setattr("shoal.cli.running.build_parser", lambda _: _parser(os.environ.get("REDISCLI_AUTH")))
         status = main(list(map(str, arguments)))
+    check_status(list(map(str, arguments)), status, out.getvalue())
     return Outcome(status, out.getvalue(), err.getvalue())
 
 

@@ -25,6 +25,7 @@ from tempfile import TemporaryDirectory
 
 from shoal.cli.supervisor.launch import OUTPUT_FILE
 from shoal.cli.supervisor.processes import Launch, own_server
+from tests.support.data_warnings import check_status
 from tests.support.patience import DEADLINE_SECONDS
 
 SHOAL = (sys.executable, "-m", "shoal.node.runtime.main")
@@ -154,6 +155,8 @@ def run(
         finally:
             process.kill()
             process.wait()
+        if tuple(command[: len(TOOL)]) == TOOL:
+            check_status(command[len(TOOL) :], status, stdout.read_text())
         return subprocess.CompletedProcess(command, status, stdout.read_text(), stderr.read_text())
 
 

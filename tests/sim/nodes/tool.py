@@ -28,6 +28,7 @@ from shoal.cli.topology.names import resolve_node_options
 from tests.sim.nodes.cluster import Cluster
 from tests.sim.nodes.network import Address, Socket
 from tests.sim.nodes.node import Node
+from tests.support.data_warnings import check_status
 
 _parser = cache(build_parser)
 _journals: WeakKeyDictionary[Cluster, dict[str, bytes]] = WeakKeyDictionary()
@@ -183,4 +184,5 @@ def run_tool(
         status = trio.run(main, clock=clock)
     if clock.failure is not None:
         raise clock.failure
+    check_status(command.split(), status, out.getvalue())
     return status, json.loads(out.getvalue())
