@@ -35,7 +35,7 @@ _REMEDIES = {
     "stemmers": "Install the same release on all nodes, and restart them. Searches can miss documents.",
     "sharing": (
         f"Only nodes with {SHARING} yes get the shared users, functions and directives. Turn it on where the"
-        " server has it. Redis, Valkey and Shoal before 0.3 need each change themselves."
+        " server has it. Redis and Valkey need each change themselves."
     ),
 }
 _SHARED_REMEDIES = {
