@@ -10,7 +10,7 @@ import re
 from collections.abc import Sequence
 
 LOSS = re.compile(
-    r"\b(lost|loss of (writes|keys|data)|missing|missed|lacks?|left out|leaving out|not copied|were copied"
+    r"\b(lost|loss of (writes|keys|data)|missing|have missed|lacks?|left out|leaving out|(not|were) copied"
     r"|incomplete|stale|outdated|brings? back|revived|undone|evicted|will evict|will not fit|killed"
     r"|own moment)\b",
     re.IGNORECASE,

@@ -71,6 +71,6 @@ def test_fix_repairs_a_generated_broken_cluster(tmp_path, seed):
     with running_cluster(tmp_path, 3, 0, "--cluster-require-full-coverage", ("yes", "no")[seed % 2]) as nodes:
         breakage = Breakage([partial(pipeline, node) for node in nodes], Random(seed))
         breakage.apply()
-        fixed = shoal("fix", nodes[0].address, "--search-multiple-owners", "--yes")
+        fixed = shoal("fix", nodes[0].address, "--search-multiple-owners", "--yes", "--force")
         assert fixed.status == 0, fixed.out
         breakage.check_repaired()

@@ -28,7 +28,7 @@ def half_move(cluster: list[str], moved: int) -> Twin:
 
 
 def assert_fix_keeps_both_values(twin: Twin, key: str) -> None:
-    fixed = shoal("fix", twin.addresses[0], "--yes", "--json")
+    fixed = shoal("fix", twin.addresses[0], "--yes", "--force", "--json")
     assert fixed.status == 0, fixed
     state = twin.state()
     (owner,) = state.owners[SLOT]
@@ -61,7 +61,7 @@ def test_a_value_that_cannot_be_saved_is_not_overwritten(cluster: list[str]) -> 
     twin.unmark(0, SLOT)
     twin.node(0, "SET", KEYS[0], "new")
     ask(cluster[1], "ACL", "SETUSER", "default", "-copy")
-    refused = shoal("fix", cluster[0], "--yes")
+    refused = shoal("fix", cluster[0], "--yes", "--force")
     assert refused.status == 1 and "cannot keep the second value" in refused.out
     ask(cluster[1], "ACL", "SETUSER", "default", "+copy")
     assert_fix_keeps_both_values(twin, KEYS[0])
@@ -77,7 +77,7 @@ def test_a_write_after_the_comparison_of_equal_copies_survives(cluster: list[str
     twin.unmark(0, SLOT)
     twin.node(0, "SET", KEYS[0], "old")
     monkeypatch.setattr(key_mover, "compare_values", compare_and_write)
-    assert shoal("fix", cluster[0], "--yes").status == 0
+    assert shoal("fix", cluster[0], "--yes", "--force").status == 0
     assert twin.state().keys[0] == dict.fromkeys(KEYS, "old") | {KEYS[0]: "new"}
 
 
@@ -91,7 +91,7 @@ def test_a_key_that_expires_during_the_comparison_is_no_conflict(cluster: list[s
     twin.node(0, "SET", KEYS[0], "old")
     compare_lengths = value_comparison._Node.estimate_sizes
     monkeypatch.setattr(value_comparison._Node, "estimate_sizes", expire_and_compare_lengths)
-    fixed = shoal("fix", cluster[0], "--yes", "--json")
+    fixed = shoal("fix", cluster[0], "--yes", "--force", "--json")
     assert (fixed.status, fixed.document["conflicts"]) == (0, [])
 
 
@@ -105,5 +105,5 @@ def test_a_value_that_is_too_long_for_a_reply_is_kept(cluster: list[str]) -> Non
     twin = half_move(cluster, 7)
     twin.unmark(0, SLOT)
     length = twin.node(0, "SETRANGE", KEYS[0], Limits().bulk, "x")
-    assert shoal("fix", cluster[0], "--yes").status == 0
+    assert shoal("fix", cluster[0], "--yes", "--force").status == 0
     assert (twin.node(1, "STRLEN", KEYS[0]), twin.node(1, "DBSIZE")) == (length, len(KEYS) + 1)

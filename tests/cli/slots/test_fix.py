@@ -107,7 +107,7 @@ def test_equal_values_of_every_type_are_recognized_where_debug_is_not_allowed(tw
         elif name == "set":
             pairs = tuple(reversed(pairs))
         write(twin, 1, f"{tag(SLOT)}{name}", (*value[:2], *pairs))
-    fixed = shoal("fix", twin.addresses[0], "--yes")
+    fixed = shoal("fix", twin.addresses[0], "--yes", "--force")
     assert fixed.status == 0, fixed
     assert (twin.node(0, "DBSIZE"), twin.node(1, "DBSIZE")) == (5, 0)
 
@@ -120,7 +120,7 @@ def test_the_hidden_one_of_two_values_gets_a_new_name(twin: Twin, other: tuple[s
     write(twin, 1, key, other)
     twin.put(1, SLOT + 1, range(3))
     twin.mark(1, SLOT + 1, "IMPORTING", 0)
-    fixed = shoal("fix", twin.addresses[0], "--yes")
+    fixed = shoal("fix", twin.addresses[0], "--yes", "--force")
     assert (fixed.status, twin.state().marks) == (0, [])
     (saved,) = twin.node(0, "KEYS", "shoal-conflict:*")
     assert saved.endswith(key) and saved in fixed.out

@@ -72,7 +72,7 @@ def leave_two_copies(ends: list[str], hidden: dict[str, str], visible: dict[str,
 
 def fix(ends: list[str], *options: str) -> dict[str, str]:
     """Repair the slot, and return the new name of each second value, by the name of its script."""
-    fixed = shoal("fix", ends[0], "--yes", "--json", *options)
+    fixed = shoal("fix", ends[0], "--yes", "--force", "--json", *options)
     assert fixed.status == 0, fixed
     conflicts = fixed.document["conflicts"]
     return {each["key"].removeprefix(tag(FIRST_SLOT)): each["saved_as"] for each in conflicts}

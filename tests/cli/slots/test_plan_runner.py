@@ -83,7 +83,7 @@ def test_slots_taken_by_another_tool_are_skipped_and_reported(cluster: list[str]
     assert done.status == 1, done
     assert "these were left to them: [2-3]" in done.out
     assert f"   {other} has [3]" in done.lines
-    assert done.lines[-1].startswith("[OK] Moved 4 slots with 20 keys")
+    assert done.lines[-1].startswith("Moved 4 slots with 20 keys")
     assert "slots are left" not in done.err
     assert f"[2->-{ids[other]}]" in own_line(source), "the other tool's mark is as it was"
     assert "-<-" not in own_line(target)

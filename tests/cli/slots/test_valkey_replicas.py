@@ -28,7 +28,7 @@ def test_slots_are_moved_key_by_key_and_repaired(nodes):
     moved = shoal("reshard", source, "--ranges", SLOT, "--to", target, "--key-by-key", "--yes")
     assert moved.status == 0, moved
     ask(source, "CLUSTER SETSLOT", SLOT, "IMPORTING", node_id(target))
-    repaired = shoal("fix", source, "--yes")
+    repaired = shoal("fix", source, "--yes", "--force")
     assert repaired.status == 0, repaired
     assert (ask(source, "DBSIZE"), ask(target, "GET", KEY)) == (0, "value")
 

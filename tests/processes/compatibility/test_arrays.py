@@ -111,5 +111,5 @@ def test_fix_tells_arrays_apart_by_their_cursors(tmp_path: Path) -> None:
         run(first, "ARSET {b}same 0 x", "ARSET {b}other 0 x")
         run(second, f"CLUSTER SETSLOT {key_slot(b'b')} IMPORTING {first.ask('CLUSTER', 'MYID')}")
         run(second, "ASKING", "ARSET {b}same 0 x", "ASKING", "ARINSERT {b}other x")
-        report = json.loads(shoal("fix", first.address, "--yes", "--json"))
+        report = json.loads(shoal("fix", first.address, "--yes", "--force", "--json"))
         assert [conflict["key"] for conflict in report["conflicts"]] == ["{b}other"]

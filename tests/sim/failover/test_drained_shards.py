@@ -210,7 +210,7 @@ def test_keys_whose_slots_were_taken_by_force_are_restored_despite_an_earlier_fa
     drain.bring_back()
     drain.forget(drain.source)
     drain.nodes.remove(drain.source)
-    assert run_tool(drain, "fix", "--yes")[0] == 0
+    assert run_tool(drain, "fix", "--yes", "--force")[0] == 0
     assert [drain.ask(drain.owner_of(slot), "GET", key) for slot, key in enumerate(KEYS)] == ["old", "old"]
 
 

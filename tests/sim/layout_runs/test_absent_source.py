@@ -69,7 +69,7 @@ def delete_key_after_forgetting_the_source(directives):
 
 
 def assert_no_repair_restores_the_key(fleet):
-    assert run_tool(fleet, "fix", "--yes", first=fleet.owner_of(0))[0] == 0
+    assert run_tool(fleet, "fix", "--yes", "--force", first=fleet.owner_of(0))[0] == 0
     assert fleet.ask(fleet.owner_of(0), "GET", KEY) is None
     fleet.set_layout(Layout(2, 1))
     assert fleet.settle().slot_counts() == [8192, 8192]

@@ -69,7 +69,7 @@ def test_a_forgotten_source_deletes_just_the_keys_that_it_has_handed_over(gives_
     cluster.run(NODE_TIMEOUT_MS)
     cluster.ask(target, "CLUSTER", "MEET", *source.address)
     cluster.run(4 * NODE_TIMEOUT_MS)
-    assert run_tool(cluster, "fix", "--yes", first=target)[0] == 0
+    assert run_tool(cluster, "fix", "--yes", "--force", first=target)[0] == 0
     assert cluster.ask(cluster.owner_of(0), "GET", KEY) is None
     assert cluster.ask(cluster.owner_of(100), "GET", tag_of(100)) == "only copy"
     assert kept_key_counts(source) == [len((KEY, COUNTER))]

@@ -38,7 +38,7 @@ class OpenSlot:
 
     def values_after_fix(self):
         self.cluster.run_until(self.cluster.is_settled, "the nodes agree")
-        assert run_tool(self.cluster, "fix", "--yes")[0] == 0
+        assert run_tool(self.cluster, "fix", "--yes", "--force")[0] == 0
         return set(self.cluster.ask(self.cluster.owner_of(0), "MGET", *KEYS))
 
 

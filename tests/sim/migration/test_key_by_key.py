@@ -67,7 +67,7 @@ def test_an_isolated_target_that_took_the_slot_follows_its_successor(seed, bumps
     cluster.network.heal()
     cluster.run(3000)
     assert not target.server.is_primary
-    assert run_tool(cluster, "fix", "--yes")[0] == 0
+    assert run_tool(cluster, "fix", "--yes", "--force")[0] == 0
     cluster.run_until(cluster.is_settled, "the nodes agree")
     assert cluster.ask(cluster.owner_of(0), "GET", KEY) == "value"
 
@@ -135,5 +135,5 @@ def test_no_key_is_lost_if_the_target_restarts_when_only_the_source_has_its_clai
     target.kill()
     target.start()
     cluster.run(5000)
-    assert run_tool(cluster, "fix", "--yes")[0] == 0
+    assert run_tool(cluster, "fix", "--yes", "--force")[0] == 0
     assert cluster.ask(cluster.owner_of(0), "GET", KEY) == "value"

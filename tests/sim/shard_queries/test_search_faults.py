@@ -117,7 +117,7 @@ class Trial:
         cluster.run_until(cluster.is_settled, "the cluster recovers")
         if any(node.view.migrating or node.view.importing for node in cluster.nodes):
             self.outcomes["repairs"] += 1
-            run_tool(cluster, "fix", "--yes")
+            run_tool(cluster, "fix", "--yes", "--force")
             cluster.run_until(cluster.is_settled, "the slot is closed")
         self.outcomes["moves"] += cluster.owner_of(slot).view.myself.shard_id != source.view.myself.shard_id
 

@@ -92,7 +92,7 @@ class Move(Cluster):
         self.settle()
 
     def fix(self, *options):
-        status, report = run_tool(self, "fix", "--yes", *options)
+        status, report = run_tool(self, "fix", "--yes", "--force", *options)
         assert status == 0, report
         self.settle()
         return report
