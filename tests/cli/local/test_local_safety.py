@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import shutil
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -12,6 +13,7 @@ from shoal.cli.errors import CliError
 from shoal.cli.local import single_nodes
 from shoal.cli.local.directives import merge, without_secrets
 from shoal.cli.local.state import load_state, require_state
+from shoal.support.processes import ProcessIdentity
 from tests.cli.conftest import SHOAL_SERVER, client, shoal, shoal_process
 from tests.cli.local.local_clusters import (
     ALONE,
@@ -247,6 +249,18 @@ def test_a_node_that_cannot_save_is_not_killed(local, monkeypatch, directives):
     (local.home / "dump.rdb").mkdir()
     assert "cannot save its data" in local.fails("down")
     assert local.ask("GET", "key") == "value"
+
+
+@pytest.mark.parametrize("command", ["down", "stop"])
+def test_a_command_that_has_to_kill_a_node_fails(local, monkeypatch, command):
+    monkeypatch.setattr("shoal.cli.local.nodes.STOP_TIMEOUT", 0)
+    monkeypatch.setattr("shoal.cli.local.nodes.EXIT_SECONDS", 0)
+    monkeypatch.setattr("shoal.cli.local.unsaved.is_responsive", AsyncMock(return_value=False))
+    monkeypatch.setattr("shoal.cli.commands.local_node._hand_over", AsyncMock())
+    local.succeeds("up", *ALONE)
+    monkeypatch.setattr(ProcessIdentity, "terminate", lambda self: None)  # as if it hung
+    done = local.run("down") if command == "down" else local.on_node("stop")
+    assert (done.status, "Unsaved writes are lost" in done.out, "[OK]" in done.out) == (1, True, False)
 
 
 def test_a_cluster_restarts_with_the_nodes_that_were_added_and_without_those_removed(local):
