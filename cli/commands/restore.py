@@ -114,7 +114,7 @@ async def run_restore(
                 raise CliError(str(problem), [*problem.details, *partly]) from problem
             kept = conflicts.summary(names_all=printer.as_json)
     _report_disputed(keys.disputed, printer, knows_owners=bool(owned_slots(snapshots)))
-    _summarize(restorer, counts, kept, printer, dry_run=dry_run, replace=options.replace)
+    _summarize(restorer, counts, kept, printer, dry_run=dry_run, replace=options.replace, force=force)
 
 
 class DatabasePair(NamedTuple):
@@ -231,6 +231,7 @@ def _summarize(
     *,
     dry_run: bool,
     replace: bool,
+    force: bool,
 ) -> None:
     libraries = ConflictSummary(len(restorer.conflicting_libraries), sorted(restorer.conflicting_libraries))
     for kind, conflicts in (("key", keys), ("function library", libraries)):
@@ -246,7 +247,7 @@ def _summarize(
     for name, reason in restorer.left_out_libraries.items():
         printer.error(f"The function library {name} is left out: {reason}")
     restorer.keys.unsupported.report(printer)
-    restorer.rules.report(printer)
+    restorer.rules.report(printer, force=force)
     counts.report(printer)
     total = counts.held + (keys.total if replace else 0)
     what = f"{count(total, 'key')}{restorer.indexes.report()}"

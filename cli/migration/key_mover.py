@@ -201,11 +201,10 @@ def migrate_command(
     timeout_ms: int,
     flags: Sequence[str],
     credentials: Credentials,
-    database: int = 0,
 ) -> Command:
     """Build a MIGRATE of several keys. `flags` are options such as REPLACE."""
     login = authentication(credentials)
-    return ("MIGRATE", target.host, target.port, "", database, timeout_ms, *flags, *login, "KEYS", *keys)
+    return ("MIGRATE", target.host, target.port, "", 0, timeout_ms, *flags, *login, "KEYS", *keys)
 
 
 class StuckGuard:

@@ -14,11 +14,6 @@ from shoal.cli.values.whole_values import length_command, reader_for
 _VALUES_AT_ONCE = 64
 
 
-async def find_differing(first: Client, second: Client, keys: Sequence[bytes]) -> list[bytes]:
-    """Return the keys that exist on both nodes with different values."""
-    return [key for key, is_equal in (await compare_values(first, second, keys)).items() if not is_equal]
-
-
 async def compare_values(first: Client, second: Client, keys: Sequence[bytes]) -> dict[bytes, bool]:
     """Return whether each key has the same value on both nodes. Keys on only one node are left out."""
     sides = _Node(first), _Node(second)
