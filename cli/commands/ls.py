@@ -15,7 +15,7 @@ from shoal.cli.local.selection import select
 async def run_ls(printer: Printer) -> None:
     selection = select()
     servers = selection.inventory.servers
-    urls = [url_of(server.directory, server.cluster, for_terminal=printer.is_terminal) for server in servers]
+    urls = [url_of(server.directory, server.cluster) for server in servers]
     rows = [
         [
             "*" if server is selection.server else "",

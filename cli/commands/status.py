@@ -114,8 +114,8 @@ async def run_status(directory: Path, credentials: Credentials, printer: Printer
     cluster = require_state(directory)
     show = _show_standalone if cluster.standalone else _show_cluster
     described = await show(directory, cluster, credentials, printer)
-    if shown := url_of(directory, cluster, for_terminal=printer.is_terminal):
-        printer.line(f"URL: {shown}")
+    if url := url_of(directory, cluster):
+        printer.line(f"URL: {url}")
     reasons = printer.errors
     if not (cluster.alive or cluster.standalone or run_folder()):
         reasons = ["The cluster is stopped. Start it with:", f"shoal up --dir {shlex.quote(str(directory))}"]
@@ -124,7 +124,6 @@ async def run_status(directory: Path, credentials: Credentials, printer: Printer
     if printer.errors and not cluster.alive:
         for line in target_advice(cluster.ports[0]):
             print_stderr(line)
-    url = url_of(directory, cluster)
     printer.document(
         {
             "directory": str(directory),

@@ -33,7 +33,7 @@ from shoal.cli.local.voting import majority_warnings
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Credentials, Links
 from shoal.cli.tasks import for_each
-from shoal.cli.topology.databases import FIRST_DATABASE
+from shoal.cli.topology.databases import default_database
 from shoal.cli.topology.discovery import read_node
 from shoal.cli.topology.health import describe_local, slots_or_primary
 from shoal.cli.topology.info_fields import keys_by_database
@@ -198,20 +198,15 @@ class Banner:
         _print_table(cluster, ["role"], {self.view.seed: [role_of(self.info)]}, printer)
         return [describe_standalone(cluster, self.info)]
 
-    @property
-    def _database(self) -> int:
-        """The database to recommend to an application, or 0 if the cluster has no other."""
-        return FIRST_DATABASE if self.view.databases > FIRST_DATABASE else 0
-
     def _url(self, address: Address, files: Mapping[str, str]) -> str:
-        return plain_url(address, self._database, has_password=self.has_password, tls_files=files)
+        return plain_url(address, default_database(self.view), has_password=self.has_password, tls_files=files)
 
     def _plain_lines(self, address: Address, files: Mapping[str, str]) -> dict[str, list[str]]:
         """Return the banner's lines for clients that use the proxy (the plain port)."""
         advice = list(_PLAIN_CLIENTS)
         if self.view.whole_databases and not self.shard:
             advice += [line.format(last=self.view.databases - 1) for line in _WHOLE_DATABASES]
-        options = f"{self._cli_options(address, files)} -n {self._database}"
+        options = f"{self._cli_options(address, files)} -n {default_database(self.view)}"
         return {
             "clients": advice,
             **plain_settings(self._url(address, files)),

@@ -8,7 +8,6 @@ from pathlib import Path
 from shoal.cli.console.output import Json
 from shoal.cli.local.certificates import client_files
 from shoal.cli.local.client_settings import plain_url
-from shoal.cli.local.current_run import run_folder
 from shoal.cli.local.directives import effective_values
 from shoal.cli.local.ports import metrics_port, plain_port, url_port
 from shoal.cli.local.state import LocalCluster, node_directory
@@ -33,16 +32,13 @@ def configured_values(directory: Path, cluster: LocalCluster) -> dict[str, str]:
     return effective_values(node_dir, cluster.directives, cluster.include_folder)
 
 
-def url_of(directory: Path, cluster: LocalCluster, *, for_terminal: bool = False) -> str | None:
-    """The URL that `shoal up` prints for a plain port. It comes from the files, so no node must answer.
-
-    On a terminal it names database 0, which cluster clients use too. `shoal run` has one URL for all uses.
-    """
+def url_of(directory: Path, cluster: LocalCluster) -> str | None:
+    """The URL that `shoal up` prints for a plain port. It comes from the files, so no node must answer."""
     if (port := url_port(cluster, cluster.directives)) is None:
         return None
     values = configured_values(directory, cluster)
     databases = values.get("cluster-databases", "16" if cluster.plain_port else "1")
-    names_0 = databases == "1" or cluster.has_url_of_database_0 or (for_terminal and not run_folder())
+    names_0 = databases == "1" or cluster.has_url_of_database_0
     return plain_url(
         Address(cluster.host, port),
         0 if names_0 else FIRST_DATABASE,

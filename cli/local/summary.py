@@ -10,7 +10,7 @@ from shoal.cli.local.client_settings import plain_url
 from shoal.cli.local.ports import url_port
 from shoal.cli.local.state import LocalCluster
 from shoal.cli.network.addresses import Address
-from shoal.cli.topology.databases import FIRST_DATABASE
+from shoal.cli.topology.databases import default_database
 from shoal.cli.topology.views import Topology
 
 
@@ -21,16 +21,15 @@ def client_lines(
     seed = view.seed
     options = ', password="..."' * has_password + ", ssl=True, ..." * cluster.tls
 
-    def url(address: Address, database: int) -> str:
-        text = plain_url(address, database, has_password=has_password, tls_files={})
-        return text.replace("redis", "rediss", 1) if cluster.tls else text
-
-    def plain_client(address: Address) -> str:
-        return f'redis.from_url("{url(address, 0)}"{", ..." * cluster.tls})'
+    def plain_client(address: Address, database: int) -> str:
+        url = plain_url(address, database, has_password=has_password, tls_files={})
+        if cluster.tls:
+            return f'redis.from_url("{url.replace("redis", "rediss", 1)}", ...)'
+        return f'redis.from_url("{url}")'
 
     lines = {}
     if cluster.standalone:
-        lines["Any client"] = plain_client(seed)
+        lines["Any client"] = plain_client(seed, 0)
     elif shard := view.single_shard:
         name = shard.sentinel_name
         code = f'redis.Sentinel([("{seed.host}", {seed.port})]).master_for("{name}")'
@@ -38,10 +37,10 @@ def client_lines(
     else:
         lines["Cluster client"] = f'redis.RedisCluster("{seed.host}", {seed.port}{options})'
     if port := url_port(cluster, cluster.directives):
-        plain = Address(cluster.host, port)
-        lines["Other clients"] = plain_client(plain)
-        if view.whole_databases and not view.single_shard:
-            lines["Job queues"] = f"{url(plain, FIRST_DATABASE)} (database 1 is on one shard)"
+        database = default_database(view)
+        lines["Other clients"] = plain_client(Address(cluster.host, port), database)
+        if database and not view.single_shard:
+            lines["Databases"] = f"{database} lives on one shard; cluster clients see only 0"
     elif not cluster.standalone:
         lines["Other clients"] = "stop it, and start it again with --plain"
     if cluster.tls:

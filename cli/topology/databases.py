@@ -25,6 +25,11 @@ FIRST_DATABASE = 1
 """The one that an application gets unless it asks for another."""
 
 
+def default_database(view: Topology) -> int:
+    """The database in the URL of a plain port. It is 0 only if the cluster has no other."""
+    return FIRST_DATABASE if view.databases > FIRST_DATABASE else 0
+
+
 def name_databases(numbers: Collection[int]) -> str:
     return f"database{'s' * (len(numbers) != 1)} {', '.join(map(str, sorted(numbers)))}"
 

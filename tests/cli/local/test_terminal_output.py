@@ -56,9 +56,10 @@ def test_a_cluster_shows_a_line_for_each_client_and_says_when_it_resumes(port):
     lines = up(port, "--plain")
     assert lines[0].startswith("[OK] A cluster of 6 nodes is ready")
     with client_of(lines, "Cluster client") as cluster, client_of(lines, "Other clients") as plain:
-        assert cluster.set("greeting", "hello") and plain.get("greeting") == b"hello"
-    with redis.from_url(labeled(lines)["Job queues"].split()[0]) as queues:
-        assert queues.msetnx({"a": 1, "b": 2})
+        assert cluster.set("greeting", "hello") and plain.msetnx({"a": 1, "b": 2})
+    url = shoal("status", "--json").document["url"]
+    assert url.endswith("/1") and f'"{url}"' in labeled(lines)["Other clients"]
+    assert all(url in output for output in (shoal("ls").out, shoal("up", "--ensure", "--port", port).out))
     assert "broker_url" in shoal(*shlex.split(labeled(lines)["Celery, Django"])[1:]).out
     assert up(port)[0].endswith(" s. It has 3 keys.")
     assert shoal("down").status == 0
@@ -70,10 +71,10 @@ def test_a_cluster_shows_a_line_for_each_client_and_says_when_it_resumes(port):
     eventually(lambda: ask(f"{HOST}:{port + 4}", "INFO")["role"] == "master", "the replica takes over")
     shown = show("status", status=1)
     assert "5460 in 2 ranges" in shown[3]
-    assert shown[7].endswith("/0")
+    assert shown[7] == f"URL: {url}"
     assert f"{HOST}:{port + 1} is not running; start it with shoal restart {port + 1}" in shown
     piped = shoal("status").lines
-    assert "[10923-12713],[12715-16383]" in piped[3] and piped[7].endswith("/1")
+    assert "[10923-12713],[12715-16383]" in piped[3] and piped[7] == shown[7]
 
 
 @pytest.mark.parametrize(
