@@ -18,7 +18,7 @@ from shoal.cli.local.directives import values_of
 from shoal.cli.local.inventory import is_same_folder, take_inventory
 from shoal.cli.local.ports import EXTRA_PORTS, extra_port, is_open, plain_directive
 from shoal.cli.local.state import LocalCluster, default_root
-from shoal.cli.network.addresses import BUS_PORT_OFFSET, LOCAL_HOST
+from shoal.cli.network.addresses import BUS_PORT_OFFSET, DEFAULT_PORT, LOCAL_HOST
 from shoal.cli.supervisor.port_probe import find_conflict
 
 _SHIFTS = range(100, 3000, 100)
@@ -30,8 +30,7 @@ def avoid_taken_defaults(request: UpRequest, cluster: LocalCluster, printer: Pri
     if request.port is None:
         shift = _choose_shift(request, cluster, _node_ports(cluster), "ports", printer)
         cluster = replace(cluster, ports=tuple(port + shift for port in cluster.ports))
-    has_directive = plain_directive(cluster) in values_of(request.directives)
-    if request.plain and request.plain_port is None and not has_directive:
+    if _wants_default_plain_port(request, cluster):
         ports = range(cluster.plain_port, cluster.plain_port + len(cluster.ports))
         shift = _choose_shift(request, cluster, ports, "plain ports", printer)
         cluster = replace(cluster, plain_port=cluster.plain_port + shift)
@@ -39,16 +38,25 @@ def avoid_taken_defaults(request: UpRequest, cluster: LocalCluster, printer: Pri
 
 
 def require_port_if_moved(request: UpRequest, cluster: LocalCluster, directory: Path) -> None:
-    """Refuse a script that expects the default port, if its server has left that port to another program."""
+    """Refuse a script that expects a default port, if its server has left that port to another program."""
     default = request.default_port
-    first = cluster.ports[0]
-    if request.port is not None or first == default or not _is_folder_of(default, directory):
-        return
+    if request.port is None and cluster.ports[0] != default and _is_folder_of(default, directory):
+        _refuse_if_taken(request, default, cluster.ports[0], cluster.kind, "--port")
+    if _wants_default_plain_port(request, cluster) and cluster.plain_port - DEFAULT_PORT in _SHIFTS:
+        _refuse_if_taken(request, DEFAULT_PORT, cluster.plain_port, "cluster's proxy", "--plain-port")
+
+
+def _refuse_if_taken(request: UpRequest, default: int, port: int, what: str, option: str) -> None:
     if _first_taken(request.host or LOCAL_HOST, [default]):
         raise CliError(
-            f"port {default} cannot be used, and the {cluster.kind} has moved to port {first}; "
-            f"add --port {first}, and give your clients that port"
+            f"port {default} cannot be used, and the {what} has moved to port {port}; "
+            f"add {option} {port}, and give your clients that port"
         )
+
+
+def _wants_default_plain_port(request: UpRequest, cluster: LocalCluster) -> bool:
+    has_directive = plain_directive(cluster) in values_of(request.directives)
+    return request.plain and request.plain_port is None and not has_directive
 
 
 def _is_folder_of(port: int, directory: Path) -> bool:

@@ -60,6 +60,7 @@ def defaults(tmp_path, monkeypatch) -> Iterator[dict[int, int]]:
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
     first, second, *_ = free_ports(3 * STEP)  # with those to which they move
     monkeypatch.setattr(default_ports, "_SHIFTS", (STEP, 2 * STEP))
+    monkeypatch.setattr(default_ports, "DEFAULT_PORT", second)
     for module in (choice, selection, state):
         monkeypatch.setattr(module, "FIRST_PORT", first)
         monkeypatch.setattr(module, "DEFAULT_PORT", second)
@@ -161,12 +162,15 @@ def test_a_new_server_leaves_a_stopped_one_its_port(defaults, occupy, tmp_path):
     assert state.require_state(tmp_path / "new").ports[0] == port + 2 * STEP
 
 
-def test_a_script_must_name_the_port_of_a_server_that_has_moved(defaults, occupy):
+@pytest.mark.parametrize(
+    ("options", "remedy"), [(("--standalone",), "--port"), (("--plain", *ONE_NODE), "--plain-port")]
+)
+def test_a_script_must_name_the_port_of_a_server_that_has_moved(defaults, occupy, options, remedy):
     port = defaults[6379]
     occupy(port)
-    assert "is ready" in up_in_terminal("--standalone")
-    script = ("up", "--standalone", "--detach", "--ensure")
+    assert "is ready" in up_in_terminal(*options)
+    script = ("up", *options, "--detach", "--ensure")
     refused = shoal(*script)
     assert refused.status == 1
-    assert f"add --port {port + STEP}" in refused.err
-    assert shoal(*script, "--port", port + STEP).status == 0
+    assert f"add {remedy} {port + STEP}" in refused.err
+    assert shoal(*script, remedy, port + STEP).status == 0
