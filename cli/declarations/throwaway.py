@@ -46,7 +46,7 @@ class Run(Declaration):
             "run a command with a throwaway server, whose address is in REDIS_URL",
             "  shoal run -- npm test\n"
             "  shoal run --faults all --baseline .shoal-baseline -- npm test\n"
-            "  shoal run --single-shard --endpoint primary -- go test ./...\n"
+            "  shoal run --single-shard -- go test ./...\n"
             "  shoal run --env REDIS_HOST=host --env REDIS_PORT=port -- npm test\n"
             "  shoal run --tls --env NODE_EXTRA_CA_CERTS=cacert -- npm test\n"
             "  shoal run --snapshot seed.rdb --config 'maxmemory 10mb' -- bash",
@@ -61,7 +61,7 @@ class Run(Declaration):
         add(
             "--endpoint",
             choices=("proxy", "primary"),
-            help="the URL of --single-shard: proxy hides failovers (default), primary shows them",
+            help="the URL of --single-shard: primary shows failovers (default), proxy hides them",
         )
         add("--durable", action="store_true", help="durable mode, in which failovers lose no writes")
         add("--primaries", type=positive, metavar="N", help="how many primaries (default 3)")

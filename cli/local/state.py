@@ -72,7 +72,7 @@ class LocalCluster:
     own_plain_ports: tuple[int, ...] = ()
     """Only under `shoal run`, where they are not consecutive, and `plain_port` is only that of the URL."""
     has_url_of_database_0: bool = False
-    """Only a single shard under `shoal run` does, so that the URL leads to the keys of Sentinel clients."""
+    """Only the primary endpoint of a single shard under `shoal run` does, which is no proxy."""
 
     @property
     def listens_on(self) -> str:

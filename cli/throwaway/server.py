@@ -54,9 +54,9 @@ class Throwaway:
     def __init__(self, request: Request, folder: Path) -> None:
         self.folder = folder
         self._extra_variables = request.env
-        self._uses_primary_endpoint = request.endpoint == "primary"
-        self._is_plain = (request.plain or request.single_shard) and not self._uses_primary_endpoint
-        self.database = FIRST_DATABASE if request.plain else 0
+        self._is_plain = request.plain or request.endpoint == "proxy"
+        self._uses_primary_endpoint = request.single_shard and not self._is_plain
+        self.database = FIRST_DATABASE if self._is_plain else 0
         """The database in the URL."""
         self.primaries = 1
         self.group: Server | SingleShard | Cluster

@@ -213,7 +213,7 @@ def test_a_run_takes_a_fixed_port_unless_another_server_has_it(place, options):
     place.passes(script, "--port", str(port), *options)
 
 
-def test_the_primary_endpoint_loses_its_scripts_in_a_failover(place):
+def test_a_single_shard_loses_its_scripts_in_a_failover(place):
     (port,) = free_ports(1)
     script = f"""
     says "URL: redis://127.0.0.1:{port}/0" shoal status "$REDIS_URL"
@@ -224,7 +224,7 @@ def test_the_primary_endpoint_loses_its_scripts_in_a_failover(place):
     shoal kill "$REDIS_URL"
     is 1 app INCR n
     """
-    place.passes(script, "--single-shard", "--endpoint", "primary", "--port", str(port))
+    place.passes(script, "--single-shard", "--port", str(port))
 
 
 def test_a_node_of_a_cluster_is_named_by_a_key(place):
