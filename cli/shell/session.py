@@ -208,6 +208,7 @@ class Session:
             # A transaction is not redirected, because the command would run outside of it.
             if redirect is None or not self._follows or self._is_in_transaction:
                 self._remember(command, reply)
+                self._leave_plain_port()
                 return reply
             client = self._connect(redirect.target)
             if redirect.is_ask:
@@ -280,6 +281,13 @@ class Session:
             return False
         self.uses_plain_port = True
         return True
+
+    def _leave_plain_port(self) -> None:
+        """Return from the proxy to the nodes once the session is in database 0 again."""
+        if self.uses_plain_port and not self._database:
+            self.uses_plain_port = False
+            self.close()
+            self.connection()
 
     def _note_other_databases(self, shards: Sequence[Shard]) -> None:
         if not self._has_chosen_database:

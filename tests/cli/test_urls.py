@@ -317,6 +317,8 @@ def test_the_shell_reaches_a_whole_database_and_says_when_it_leaves_one_out(up, 
     assert cli("-n", 0, "DBSIZE") == (["0"], "")
     lines = b"SET a 0\nSELECT 1\nFLUSHDB\nDBSIZE\nSELECT 0\nDBSIZE\n"
     assert cli(input=lines) == (["OK", "OK", "OK", "0", "OK", "1"], "")
+    for way_back in (b"SELECT 0", b"RESET"):
+        assert cli(input=b"SELECT 1\n%b\nCLUSTER KEYSLOT a\n" % way_back)[0][-1] == "15495"
     cli("--pipe", input=b"SET b 0\nSELECT 2\nSET a 2\nRENAME a b\nSELECT 0\nINCR b\n")
     assert cli(input=b"GET b\nSELECT 2\nGET b\n") == (["1", "OK", "2"], "")
 
