@@ -167,7 +167,7 @@ class Shell:
     def scan_or_stat(self, options: Namespace) -> None:
         """Run --scan, --bigkeys, --memkeys or --stat on all primaries."""
         scan = ("MATCH", options.pattern, "COUNT", options.count)
-        with self._session.primaries() as clients:
+        with self._session.primaries(needs_all_keys=not options.stat) as clients:
             if options.scan:
                 found = (Frame("$", key) for each in clients for keys in each.scan(*scan) for key in keys)
             else:

@@ -25,6 +25,7 @@ from shoal.cli.shell.notes import Notes, is_miss, is_per_node
 from shoal.cli.shell.shards import (
     READS_ALL_KEYS,
     Shard,
+    is_about_keys,
     is_for_all_shards,
     open_shards,
     run_on_shards,
@@ -140,10 +141,10 @@ class Session:
         return not self._names_node and not self._is_in_transaction and self._sees_shards()
 
     @contextmanager
-    def primaries(self) -> Iterator[list[BlockingClient]]:
+    def primaries(self, *, needs_all_keys: bool) -> Iterator[list[BlockingClient]]:
         """The connections that together reach all keys: to each primary, or to the named server."""
         if self.means_all_shards():
-            with open_shards(self.seeds, self.open) as shards:
+            with open_shards(self.seeds, self.open, needs_all_keys=needs_all_keys) as shards:
                 self._note_other_databases(shards)
                 yield [shard.client for shard in shards]
         else:
@@ -187,7 +188,7 @@ class Session:
     def _run_on_shards(self, command: Sequence[bytes]) -> Frame:
         """Run a command such as KEYS on all primaries, and merge the replies."""
         try:
-            with open_shards(self.seeds, self.open) as shards:
+            with open_shards(self.seeds, self.open, needs_all_keys=is_about_keys(command)) as shards:
                 if command[0].upper() in READS_ALL_KEYS:
                     self._note_other_databases(shards)
                 return run_on_shards(shards, command)
@@ -221,6 +222,11 @@ class Session:
         from shoal.cli.shell.router import Router
         from shoal.cli.shell.splitting import can_split, run_split
 
+        if command[0].upper() == b"MSET":  # a full shard would refuse only its own part
+            self.notes.say(
+                "MSET is atomic, so its keys need one hash tag. With --plain, -n 1 takes any keys."
+            )
+            return None
         if not can_split(command):
             return None
         with closing(Router(self.seeds, self.open)) as router:

@@ -12,7 +12,6 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager, suppress
 from typing import NamedTuple
 
-from shoal.cli.console.terminal import print_stderr
 from shoal.cli.errors import CliError, ConnectionLostError
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.blocking import BlockingClient, Frame
@@ -72,6 +71,11 @@ def is_for_all_shards(command: Sequence[bytes]) -> bool:
     return name in _MERGES
 
 
+def is_about_keys(command: Sequence[bytes]) -> bool:
+    """Whether a command for all shards would miss the keys that move between them."""
+    return command[0].upper() not in (b"SCRIPT", b"FUNCTION")
+
+
 def run_on_shards(shards: Sequence[Shard], command: Sequence[bytes]) -> Frame:
     """Return the merged reply. An error that only some primaries give names the first of them."""
     if _name(command) == b"SCAN":
@@ -117,8 +121,11 @@ def _scan(shards: Sequence[Shard], cursor: int, options: Sequence[bytes]) -> Fra
 
 
 @contextmanager
-def open_shards(seeds: Sequence[Address], connect: Connect) -> Iterator[list[Shard]]:
-    """Connect to every primary, in the order of their slots. Raises CliError unless they own all slots."""
+def open_shards(seeds: Sequence[Address], connect: Connect, *, needs_all_keys: bool) -> Iterator[list[Shard]]:
+    """Connect to every primary, in the order of their slots. Raises CliError unless they own all slots.
+
+    With `needs_all_keys`, it also does so if a slot is moving, or has moved by the end of the block.
+    """
     with ExitStack() as stack:
         shards = []
         for address in _find_primaries(seeds, connect):
@@ -129,13 +136,20 @@ def open_shards(seeds: Sequence[Address], connect: Connect) -> Iterator[list[Sha
                 raise CliError(f"the primary {address} does not answer; {_ALL_NEEDED}") from problem
         if ranges_to_bits(pair for shard in shards for pair in shard.entry.ranges) != ALL_SLOTS:
             raise CliError(f"some slots have no primary at the moment; {_ALL_NEEDED}")
+        if needs_all_keys and any(shard.entry.migrating for shard in shards):
+            raise CliError(
+                "a slot is moving, and this would miss its keys; wait, or finish it with shoal fix"
+            )
         for shard in shards:
             shard.client.set_timeout(None)  # KEYS and FLUSHALL may take long
         yield shards
-        if any(
-            shard.entry.migrating or _own_entry(shard.client).ranges != shard.entry.ranges for shard in shards
-        ):
-            print_stderr("Warning: slots are moving, so the command may have missed keys.")
+        if needs_all_keys and any(map(_has_moved_keys, shards)):
+            raise CliError("slots have moved meanwhile, so some keys may have been missed; run this again")
+
+
+def _has_moved_keys(shard: Shard) -> bool:
+    now = _own_entry(shard.client)
+    return bool(now.migrating) or now.ranges != shard.entry.ranges
 
 
 def _find_primaries(seeds: Sequence[Address], connect: Connect) -> list[Address]:

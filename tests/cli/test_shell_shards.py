@@ -12,7 +12,7 @@ from shoal.cli.main import main
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.blocking import BlockingClient
 from shoal.cli.shell.analysis import watch_statistics
-from tests.cli.conftest import ask, eventually, shoal, shoal_process
+from tests.cli.conftest import ask, eventually, node_id, shoal, shoal_process
 from tests.support.patience import DEADLINE_SECONDS
 from tests.support.peers import REDIS8_CLI, needs
 from tests.support.ports import HOST
@@ -58,6 +58,23 @@ def test_keys_are_listed_counted_and_flushed_on_all_primaries(cli, nodes):
         *("OK", "0", "OK", "a"),
         "ERR wrong number of arguments for 'keys' command",
     ]
+
+
+def test_commands_about_all_keys_are_refused_while_a_slot_is_open(cli, nodes):
+    ask(nodes[0], "CLUSTER", "SETSLOT", 0, "MIGRATING", node_id(nodes[1]))
+    try:
+        for command in ("FLUSHALL", "DBSIZE", "--scan"):
+            assert "a slot is moving" in cli(command, status=1)[0]
+        assert cli("SCRIPT", "FLUSH") == ["OK"]
+    finally:
+        ask(nodes[0], "CLUSTER", "SETSLOT", 0, "STABLE")
+    assert cli("DBSIZE") == ["200"]
+
+
+def test_mset_is_not_split(cli):
+    refusal, *_, note = cli("MSET", "a", 1, "b", 2)
+    assert refusal.startswith("CROSSSLOT") and "hash tag" in note
+    assert cli("EXISTS", "a", "b") == ["0"]
 
 
 def test_a_cursor_leads_through_all_primaries(cli):
