@@ -1,6 +1,6 @@
 """What `shoal up` prints when the nodes are ready: a table of them, and how to connect.
 
-A terminal gets the short form of summary.py. A pipe gets all settings, as does `shoal status --clients`.
+It has the short form of summary.py. `shoal status --clients` prints all settings.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from shoal.cli.console.output import Json, Printer
 from shoal.cli.console.wording import count
 from shoal.cli.local.certificates import client_files
 from shoal.cli.local.choice import REPLICAS_WITH_SPARE
-from shoal.cli.local.client_settings import plain_settings, plain_url, print_settings, sentinel_settings
+from shoal.cli.local.client_settings import plain_settings, plain_url, sentinel_settings
 from shoal.cli.local.descriptions import (
     configured_values,
     describe_extra_ports,
@@ -89,14 +89,11 @@ class Banner:
     ) -> None:
         """Print the result, the node table and how to connect, or the same facts as JSON."""
         if not printer.errors:
-            printer.ok(self._result(cluster, seconds, start if printer.is_terminal else "new"))
+            printer.ok(self._result(cluster, seconds, start))
         described = self._print_nodes(cluster, printer)
         for text in majority_warnings(self.view):
             printer.warning(text)
-        if printer.is_terminal:
-            self._print_summary(cluster, directory, printer, start=start, is_detached=is_detached)
-        else:
-            self._print_for_scripts(cluster, directory, printer, is_detached=is_detached)
+        self._print_summary(cluster, directory, printer, start=start, is_detached=is_detached)
         files = client_files(directory) if cluster.tls else {}
         plain = _plain_address(cluster)
         sentinels = self._sentinels(cluster)
@@ -119,7 +116,7 @@ class Banner:
     def settings(self, cluster: LocalCluster, directory: Path) -> dict[str, list[str]]:
         """Return all addresses, and the settings of each client library and framework."""
         files = client_files(directory) if cluster.tls else {}
-        _, is_alone = _find_by_default(directory)
+        is_alone = _is_alone(directory)
         lines = {} if cluster.standalone else {"seeds": [",".join(map(str, self._seeds))]}
         if sentinels := self._sentinels(cluster):
             lines["sentinels"] = [",".join(sentinels)]
@@ -145,11 +142,11 @@ class Banner:
     def _print_summary(
         self, cluster: LocalCluster, directory: Path, printer: Printer, *, start: Start, is_detached: bool
     ) -> None:
-        """Print what a user at a terminal needs next."""
+        """Print how to connect, and the next steps."""
         if self._implementation == "python" and start == "new" and not _is_pure_on_purpose():
             printer.line("Shoal runs in pure Python, which is several times slower. shoal logs says why.")
         printer.line()
-        _, is_alone = _find_by_default(directory)
+        is_alone = _is_alone(directory)
         lines = client_lines(cluster, directory, self.view, has_password=self.has_password)
         lines |= next_steps(
             cluster,
@@ -161,24 +158,6 @@ class Banner:
         )
         for label, text in lines.items():
             printer.line(f"{label:<17}{text}")
-
-    def _print_for_scripts(
-        self, cluster: LocalCluster, directory: Path, printer: Printer, *, is_detached: bool
-    ) -> None:
-        """Print all settings. Scripts parse these lines, so they must not change."""
-        if self._implementation == "python":
-            printer.line(
-                "Shoal runs without its compiled modules, which is several times slower. "
-                "SHOAL_PURE asks for that, or else the log says why."
-            )
-        printer.line()
-        is_implied, _ = _find_by_default(directory)
-        where = "" if is_implied else f" --dir {shlex.quote(str(directory))}"
-        commands = {
-            "logs": [f"shoal logs{where}"],
-            "stop": [f"{'Ctrl-C, or ' * (not is_detached)}shoal down{where}"],
-        }
-        print_settings(self.settings(cluster, directory) | commands, printer)
 
     @property
     def _implementation(self) -> str | None:
@@ -199,7 +178,9 @@ class Banner:
         return [describe_standalone(cluster, self.info)]
 
     def _url(self, address: Address, files: Mapping[str, str]) -> str:
-        return plain_url(address, default_database(self.view), has_password=self.has_password, tls_files=files)
+        return plain_url(
+            address, default_database(self.view), has_password=self.has_password, tls_files=files
+        )
 
     def _plain_lines(self, address: Address, files: Mapping[str, str]) -> dict[str, list[str]]:
         """Return the banner's lines for clients that use the proxy (the plain port)."""
@@ -323,8 +304,8 @@ def _plain_address(cluster: LocalCluster) -> Address | None:
     return Address(cluster.host, port) if port else None
 
 
-def _find_by_default(directory: Path) -> tuple[bool, bool]:
-    """Whether `shoal down` finds this directory without arguments, and whether `shoal cli` does."""
+def _is_alone(directory: Path) -> bool:
+    """Whether `shoal cli` finds the server of this directory without arguments."""
     selection = select()
-    is_implied = selection.server is not None and selection.server.directory == directory
-    return is_implied, is_implied and len(selection.candidates) == 1
+    is_selected = selection.server is not None and selection.server.directory == directory
+    return is_selected and len(selection.candidates) == 1

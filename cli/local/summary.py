@@ -1,4 +1,4 @@
-"""The lines below the table of `shoal up` on a terminal: one for each kind of client, and the next steps."""
+"""The lines below the table of `shoal up`: one for each kind of client, and the next steps."""
 
 from __future__ import annotations
 

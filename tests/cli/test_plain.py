@@ -34,7 +34,8 @@ def test_the_settings_that_up_prints_work_with_tls_a_password_and_durable_mode(l
     for package in ("celery", "django_redis"):
         import_or_skip(package)
     options = ("--tls", "-a", "secret", "--durable", "--primaries", 2, "--replicas", 1, "--detach")
-    lines = local.succeeds("up", *options, "--plain-port", 0).splitlines()
+    local.succeeds("up", *options, "--plain-port", 0)
+    lines = local.succeeds("status", "--clients", "-a", "secret").splitlines()
     labels = [line[:11].strip() for line in lines]
     code = [line[11:] for line in lines[labels.index("URL") : labels.index("redis-cli")]]
     program = "\n".join(code).replace("...", "secret") + USE_THE_SETTINGS
@@ -82,7 +83,7 @@ def test_the_folder_of_an_earlier_release_opens_and_stays_without_plain_ports(lo
     local.succeeds("up", *ALONE)
     local.succeeds("down")
     local.downgrade_record(LATER_FIELDS)
-    assert "Only cluster clients work" in local.succeeds("up", "--detach")
+    assert "start it again with --plain" in local.succeeds("up", "--detach")
     assert require_state(local.directory).plain_port == 0
 
 

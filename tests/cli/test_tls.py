@@ -36,7 +36,8 @@ def test_a_local_tls_cluster_is_managed_and_restarted(tmp_path, monkeypatch):
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "with space"))
     port = free_ports(3)[0]
     try:
-        lines = output("up", "--tls", "--detach", "--replicas", 0, "--port", port).splitlines()
+        output("up", "--tls", "--detach", "--replicas", 0, "--port", port)
+        lines = output("status", "--clients", "--port", port).splitlines()
         at = next(number for number, line in enumerate(lines) if line.startswith("redis-cli"))
         redis_cli, names = [REDIS7_CLI, *shlex.split(lines[at])[2:]], {}
         exec(f"from redis.cluster import RedisCluster\n{lines[at + 2].strip()}", names)

@@ -179,7 +179,7 @@ def test_an_exited_node_is_reported_and_the_others_keep_running(bench: Bench) ->
     try:
         assert process.stdout is not None
         lines = iter(process.stdout.readline, "")
-        assert any(line.startswith("stop ") for line in lines)
+        assert any(line.startswith("Stop ") for line in lines)
         recorded = load_state(bench.directory)
         assert recorded is not None
         os.kill(recorded.processes[1].pid, signal.SIGKILL)

@@ -21,7 +21,6 @@ from shoal.cli.local import ports, startup
 from shoal.cli.local.state import LocalCluster, load_state, require_state, save_state
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Credentials
-from shoal.node.implementation import IS_COMPILED
 from shoal.support.processes import identify
 from tests.cli.conftest import HOST, ask, client, eventually, shoal, shoal_command, shoal_process
 from tests.cli.local.local_clusters import AOF, read_document
@@ -58,8 +57,8 @@ def test_a_standalone_server_is_found_without_arguments_and_keeps_its_data(root,
     monkeypatch.setenv("REDISCLI_AUTH", "secret")
     started = shoal_process("up", *STANDALONE, "--tls", "--port", 0, "--", "--maxmemory", "50mb")
     assert started.status == 0, started
-    assert {"shoal cli  shoal cli --askpass", "stop       shoal down"} <= set(started.lines)
-    assert ("without its compiled modules" in started.out) != IS_COMPILED
+    assert "Shell            shoal cli --askpass" in started.lines
+    assert "Stop             shoal down (keeps the data)" in started.lines
     assert shoal_process("cli", input="SELECT 5\nMSET a 1 b 2\n").lines == ["OK", "OK"]
     (node,) = shoal("status", "--json").document["nodes"]
     port = node["address"].rpartition(":")[2]

@@ -184,13 +184,17 @@ def test_a_folder_of_0_7_stops_splitting_until_its_user_asks_for_that(local):
 
 
 def test_the_line_about_queues_can_be_pasted(local):
-    banner = local.succeeds("up", *ALONE, "--plain-port", free_ports(3)[0])
+    local.succeeds("up", *ALONE, "--plain-port", free_ports(3)[0])
     url = local.run("status", "--json").document["url"]
     call(url, "RPUSH", "jobs", "old")
-    (line,) = (line for line in banner.splitlines() if line.startswith("queues"))
+    (line,) = (
+        line for line in local.succeeds("status", "--clients").splitlines() if line.startswith("queues")
+    )
     for command in line.partition(": ")[2].split(" && "):
-        banner = succeeds(*shlex.split(command)[1:])
-    assert url in banner and "To lose no job" not in banner and local.ask("INFO")["durable_status"] == "ok"
+        succeeds(*shlex.split(command)[1:])
+    settings = local.succeeds("status", "--clients")
+    assert url in settings and "To lose no job" not in settings
+    assert local.ask("INFO")["durable_status"] == "ok"
     with connect(url) as worker:
         assert worker.lpop("jobs") == "old"
         succeeds("kill", url)
@@ -214,5 +218,5 @@ def test_up_warns_if_the_user_keeps_the_replicas_from_voting(local):
 
 def test_a_standalone_server_prints_a_url_too(local):
     banner = local.succeeds("up", "--standalone", "--detach")
-    (url,) = (line.split()[1] for line in banner.splitlines() if line.startswith("URL"))
+    (url,) = (line.split('"')[1] for line in banner.splitlines() if line.startswith("Any client"))
     assert call(url, "SET", "greeting", "hello") and local.ask("GET", "greeting") == "hello"
