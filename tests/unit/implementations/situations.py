@@ -395,7 +395,7 @@ class PlainClients(TwoShards):
     """Half of the clients start in a whole database. Replies arrive in pieces, also on the links."""
 
     directives: ClassVar = {"cluster_whole_databases": True}
-    evidence = ("PLAIN-LINK", "QUEUED", "NOPERM", "user_script", "use a hash tag")
+    evidence = ("PLAIN-LINK", "QUEUED", "NOPERM", "user_script", "one hash tag")
 
     def __init__(self, seed: int) -> None:
         super().__init__(seed)
