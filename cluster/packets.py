@@ -25,7 +25,7 @@ from shoal.cluster.durable import terms
 from shoal.cluster.effects import DeliverPublish, Level
 from shoal.cluster.events import MessageReceived
 from shoal.cluster.failover import election, manual_failover, volatile_nodes, voting
-from shoal.cluster.health import clean_stops, cluster_state, data_age, leader, older_leaders, records, reports
+from shoal.cluster.health import clean_stops, cluster_state, data_age, leader, records, reports
 from shoal.cluster.layout import discovery, join, statuses
 from shoal.cluster.machine_context import MachineContext
 from shoal.cluster.membership import contact, failure_detection, gossip, links, pings, probes, unsupported
@@ -71,7 +71,7 @@ def receive(context: MachineContext, event: MessageReceived) -> None:
     if header is None:
         _receive_light(context, event, link)
         return
-    if header.version is Version.UNNUMBERED:
+    if header.version is Version.UNSUPPORTED:
         unsupported.refuse(context, header, link, event.peer_ip)
         return
     context.view.unsupported.pop(header.sender, None)
@@ -87,7 +87,6 @@ def receive(context: MachineContext, event: MessageReceived) -> None:
         has_returned = failure_detection.record_return(context, sender, header, had_resumed=had_resumed)
         if has_returned and sender is context.myself.primary:
             election.give_up(context)
-        older_leaders.receive_header(context, sender, header, link)
     if isinstance(message, Ping):
         _on_ping(context, event, message, link, sender)
     elif sender is not None:

@@ -13,7 +13,7 @@ from shoal.cluster import quiescence
 from shoal.cluster.durable import shard_nodes, term_fencing
 from shoal.cluster.events import Tick
 from shoal.cluster.failover import election, manual_failover, replica_migration, resignation
-from shoal.cluster.health import cluster_state, data_age, leader, older_leaders, reports
+from shoal.cluster.health import cluster_state, data_age, leader, reports
 from shoal.cluster.layout import controller, desired_states, join, readiness
 from shoal.cluster.machine_context import MachineContext
 from shoal.cluster.membership import failure_detection, forgetting, links, pings, pong_times, unsupported
@@ -97,7 +97,6 @@ class Ticker:
         context = self._context
         unsupported.expire(context)
         leader.review(context)
-        older_leaders.advance(context)
         data_age.count(context, context.now_ms - (self._last_sweep_ms or context.now_ms))
         self._last_sweep_ms = context.now_ms
         context.record_changes()

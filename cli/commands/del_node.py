@@ -41,7 +41,6 @@ from shoal.support.error_texts import KnownError
 _SYNC_START_SECONDS = 10.0
 _SYNC_SECONDS = 600.0
 _UNKNOWN_OPTION = (KnownError.SYNTAX, KnownError.UNKNOWN_SUBCOMMAND)
-_KEEPS_PLAIN_PORT = tuple(f"0.{minor}." for minor in range(7))
 _RECOVERING = frozenset({"loading", "empty-primary", "loading-replica", "no-term"})
 """The conditions of a primary that may be waiting for a replica's data."""
 
@@ -203,7 +202,7 @@ async def _check_not_promoted(link: Client, node: LiveNode, view: Topology) -> N
 
 
 async def _reset(link: Client, printer: Printer) -> None:
-    """Reset the node so that it redirects its clients. Other servers and Shoal before 0.6 cannot do that."""
+    """Reset the node so that it redirects its clients. Other servers cannot do that."""
     closes_plain_port = await _closes_plain_port(link)
     (reply,) = await link.call_many([("CLUSTER", "RESET", "HARD", "REDIRECT")])
     if isinstance(reply, ReplyError) and any(error.matches(reply) for error in _UNKNOWN_OPTION):
@@ -218,9 +217,8 @@ async def _reset(link: Client, printer: Printer) -> None:
 
 
 async def _closes_plain_port(link: Client) -> bool:
-    """Whether a node has a plain port that a reset closes. Shoal before 0.7 keeps it open."""
-    version = (await read_info(link, "server")).get("shoal_version", "")
-    if not version or version.startswith(_KEEPS_PLAIN_PORT):
+    """Whether a node has a plain port that a reset closes."""
+    if "shoal_version" not in await read_info(link, "server"):
         return False
     replies = await link.call_many([("CONFIG", "GET", name) for name in (PLAIN_PORT, PLAIN_TLS_PORT)])
     return any(isinstance(reply, list) and reply[1:] not in ([], [b"0"]) for reply in replies)

@@ -302,7 +302,7 @@ async def _candidates(link: Client, info: Mapping[str, str], listener: str) -> l
 
 
 async def _replicas(address: Address, credentials: Credentials) -> list[Address]:
-    """List the replicas in a proxy's INFO, which in Shoal 0.3 is that of the proxy node's primary.
+    """List the replicas in a proxy's INFO.
 
     Try this last, because it waits for a primary.
     """

@@ -91,16 +91,13 @@ class MessageFlag(_Flags):
     """Shoal's own, in pings: replaces EXPORTING while the sender or the receiver may have a successor."""
     PROVES_LINKS = 4096
     """Shoal's own: the sender proves `cluster-secret` on the client port too. Only 0.7 reads it."""
-    STOPPED = 8192
-    """Shoal's own: this primary is exiting, and its files reach the header's offset."""
     RESUMED = 16384
     """Shoal's own: this primary has restarted with the dataset of a clean stop, and does not serve yet."""
-    RESTARTED = 65536
-    """In a request for votes from Shoal 0.6: the candidate has not synced since its start, or for long."""
     REPEATED = 524288
     """Shoal's own, in a FAIL: a candidate repeats this, and its flag may be of any age."""
     VOLATILE = 2097152
     """Shoal's own: the sender has no data files, so it would restart empty (see volatile_nodes.py)."""
+    # A node of 0.7 reads 8192 and 65536, so they must get no other meaning.
 
 
 class Header(NamedTuple):

@@ -1,7 +1,7 @@
 """The versions of Shoal's protocol on the cluster bus, and what each has added.
 
-The number is in a byte of the header that other servers leave zero. Releases before 0.7 send no number, so a
-flag that they set in every header stands for one. A change of the protocol adds a version here.
+The number is in a byte of the header that other servers leave zero. It counts only with the flag that Shoal
+sets in every header. A change of the protocol adds a version here.
 """
 
 from __future__ import annotations
@@ -16,9 +16,9 @@ class Version(IntEnum):
     UNKNOWN = 0
     """We have had no packet from it since our start."""
     FOREIGN = 1
-    """Redis, Valkey, or a Shoal before 0.3."""
-    UNNUMBERED = 2
-    """Shoal 0.3 to 0.6. Its voters check the age of a candidate's data, and 0.6 announces its clean stops."""
+    """Redis or Valkey."""
+    UNSUPPORTED = 2
+    """A Shoal that sends no number. Its packets are refused (see membership/unsupported.py)."""
     SHARD_RECORDS = 3
     """Shoal 0.7. It saves the shard records, and a primary may request votes for itself."""
 
@@ -31,4 +31,4 @@ def version_of(number: int, has_shoal_flag: bool) -> Version:
     """Return the version that a header shows. Without Shoal's flag, the number's byte may mean anything."""
     if not has_shoal_flag:
         return Version.FOREIGN
-    return Version(min(max(number, Version.UNNUMBERED), CURRENT))
+    return Version(min(max(number, Version.UNSUPPORTED), CURRENT))

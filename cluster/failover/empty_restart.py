@@ -276,7 +276,7 @@ def _is_ahead(context: FailoverContext, replica: Node) -> bool:
     if replica.replication_offset <= context.offset:
         return False
     if context.startup.restart is Restart.CLEAN:
-        return replica.keeps_no_records
+        return replica.is_other_server
     if context.emptied_start_ms is None:
         return True
     if _awaits_psync(context) and not context.dataset.has_compared(replica.id):

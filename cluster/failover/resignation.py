@@ -17,8 +17,7 @@ Why it ends: a node reports its problem for as long as that lasts, so the role n
 nodes have one, the primary stays and serves reads. An attempt that fails is repeated, with another replica
 if there is one. A successor to which no replica has ever linked stays, because the next would fare no better.
 
-Other servers and earlier releases send no reports, so they are never asked. They vote as in any manual
-failover.
+Other servers send no reports, so they are never asked. They vote as in any manual failover.
 """
 
 from __future__ import annotations

@@ -70,8 +70,7 @@ def best_without_election(context: Context, replicas: list[Node]) -> Node | None
     """Return the replica with the most data, to take over in a disaster recovery.
 
     No vote settles a disagreement here: if two replicas chose differently, both would take over, or neither.
-    So health reports do not count, since a node may lack some. And the greater ID breaks a tie, as it does on
-    nodes of Shoal 0.4.
+    So health reports do not count, since a node may lack some. And the greater ID breaks a tie.
     """
     return max(replicas, key=lambda node: (_offset_on_bus(context, node), node.id), default=None)
 

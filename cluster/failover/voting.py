@@ -6,7 +6,6 @@ The candidate's side is in election.py.
 from __future__ import annotations
 
 from shoal.cluster.bus.messages import FailoverAuthAck, Header, MessageFlag
-from shoal.cluster.bus.versions import Version
 from shoal.cluster.effects import Level
 from shoal.cluster.health import data_age, leader, records
 from shoal.cluster.membership import failure_detection
@@ -21,7 +20,6 @@ from shoal.cluster.voters import absent_owners, reconfiguration
 REVOTE_FACTOR = 2
 QUIET_FACTOR = 2
 """A running node pings one that does not answer about once in each node timeout."""
-_OLD_DATA = (OUTDATED, data_age.UNVERIFIED)
 
 
 def grant_or_deny_vote(context: Context, sender: Node, header: Header, arrived_on: Link | None) -> None:
@@ -58,7 +56,7 @@ def grant_or_deny_vote(context: Context, sender: Node, header: Header, arrived_o
     candidacy = f"{sender.id} in epoch {header.current_epoch}"
     if refusal:
         text = f"{me.id} refused {candidacy}: {refusal}"
-        tags = (Tag.OUTDATED,) if refusal in _OLD_DATA else ()
+        tags = (Tag.OUTDATED,) if refusal == OUTDATED else ()
         context.record(Note(Kind.VOTE_REFUSED, sender.id, text, tags=tags))
         context.log(Level.WARNING, f"Failover auth denied to {name_of(sender)}: {refusal}")
         _correct_epoch(context, sender, header)
@@ -106,9 +104,7 @@ def _reason_to_deny(context: Context, sender: Node, header: Header) -> str | Non
         return f"reqEpoch ({header.current_epoch}) < curEpoch({view.current_epoch})"
     if view.last_vote_epoch == view.current_epoch:
         return f"already voted for epoch {view.current_epoch}"
-    is_reelection = (
-        sender.is_primary and header.replica_of is None and sender.contact.version >= Version.SHARD_RECORDS
-    )
+    is_reelection = sender.is_primary and header.replica_of is None and sender.runs_shoal
     if not is_reelection and (reason := _reason_not_to_replace(context, sender, header)):
         return reason
     claimed = bitmap_to_bits(header.slots)

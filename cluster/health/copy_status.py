@@ -19,7 +19,6 @@ from enum import Enum, auto
 from shoal.cluster.health import data_age, records
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.positions import Order
-from shoal.cluster.state.shard_records import TRANSLATED
 
 
 class CopyStatus(Enum):
@@ -128,8 +127,7 @@ def _beyond_redis(context: Context, order: Order) -> CopyStatus:
 
 def _has_record_to_go_by(context: Context) -> bool:
     """Whether we would know it if our primary had gone on without us."""
-    record = records.of_primary(context)
-    return record is not None and record.serial != TRANSLATED and not records.is_mixed(context.view)
+    return records.of_primary(context) is not None and not records.is_mixed(context.view)
 
 
 def may_primary_have_more(context: Context) -> bool:

@@ -30,7 +30,6 @@ from shoal.cluster.state.context import Context
 from shoal.cluster.state.history import OUTDATED
 from shoal.cluster.state.node import Node
 
-UNVERIFIED = "it runs an earlier release, and has not been in sync lately"
 MAXIMUM_STEP_MS = 1000
 """A longer gap between two ticks means that this process was suspended, and has seen nothing."""
 
@@ -282,10 +281,7 @@ def is_late(context: Context) -> bool:
 def reason_to_deny(candidate: Node, header: Header) -> str | None:
     """Return the refusal for a candidate that asks us to check its data age and is outdated.
 
-    A Shoal node asks for that check by leaving out RECENT. A restarted or late one of Shoal 0.6 also relies
-    on checks of its offset that we no longer make, so it gets Redis's answer.
+    A Shoal node asks for that check by leaving out RECENT.
     """
-    if MessageFlag.RESTARTED in header.message_flags:
-        return UNVERIFIED
     asks_for_check = candidate.runs_shoal and MessageFlag.RECENT not in header.message_flags
     return OUTDATED if asks_for_check and candidate.data_age.is_outdated else None

@@ -18,7 +18,7 @@ from shoal.cluster.state import positions
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.node import Node
 from shoal.cluster.state.positions import Order
-from shoal.cluster.state.shard_records import TRANSLATED, Records, ShardRecord, Stage, Tenure
+from shoal.cluster.state.shard_records import Records, ShardRecord, Stage, Tenure
 from shoal.cluster.state.stop_records import Restart
 
 RECENT_SEGMENTS = 16
@@ -88,7 +88,7 @@ def has_outdated_files(context: Context) -> bool:
     tenure = context.tenure
     if context.startup.restart is not Restart.CLEAN or tenure.stage is not Stage.CLOSED:
         return False
-    return record is not None and record.serial != TRANSLATED and not _is_current(context, record)
+    return record is not None and not _is_current(context, record)
 
 
 # The start of a tenure
@@ -108,7 +108,7 @@ def begin(context: Context, predecessor: Node, *, has_all_writes: bool) -> None:
     context.tenure = Tenure(Stage.CLOSED, position, start_offset=position.offset)
     record = records.own(context)
     was_closed = False
-    if record is not None and record.leader == predecessor.id and record.serial != TRANSLATED:
+    if record is not None and record.leader == predecessor.id:
         was_closed = record.is_closed
         if _is_inheritable(context, record):
             context.tenure.position = record.position
@@ -197,7 +197,7 @@ def _can_be_voted_out(context: Context) -> bool:
 
 def _has_confirmed(context: Context, voter: Node) -> bool:
     """Whether a voter counts. One that keeps no records does, as no election then relies on a closed one."""
-    if voter.is_myself or voter.keeps_no_records:
+    if voter.is_myself or voter.is_other_server:
         return True
     return voter.id in context.tenure.confirmed_by and not records.may_have_lost_vote(context.view, voter)
 

@@ -11,7 +11,6 @@ from collections.abc import Collection
 
 from shoal.cluster import exchange
 from shoal.cluster.bus.messages import Module
-from shoal.cluster.bus.versions import Version
 from shoal.cluster.state import positions
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.node import Link, Node
@@ -54,7 +53,7 @@ def compare(context: Context, record: ShardRecord | None) -> Order:
 
 def is_mixed(view: ClusterView) -> bool:
     """Whether a member keeps no records. No majority then guarantees that a closed one is the newest."""
-    return any(node.keeps_no_records for node in view.others())
+    return any(node.is_other_server for node in view.others())
 
 
 def has_later_election(view: ClusterView, primary: Node) -> bool:
@@ -161,7 +160,7 @@ def send_news(context: Context, receiver: Node | None, link: Link | None) -> Non
     view = context.view
     if receiver is None or link is None or not link.connected or view.feigns_failure:
         return
-    if receiver.contact.version < Version.SHARD_RECORDS:
+    if not receiver.runs_shoal:
         return
     sent, sent_ms = link.sent_statuses.get(MODULE_ID, (None, 0))
     ours = of_primary(context) if link.is_outbound and context.myself.is_primary else None
@@ -205,7 +204,7 @@ def announce(context: Context) -> None:
 def send_all(context: Context, receiver: Node, link: Link | None) -> None:
     """Send all shards' records to a node that may become a voter. We may not have had its version yet."""
     view = context.view
-    if not receiver.keeps_no_records:
+    if not receiver.is_other_server:
         send_shards(context, view.records.keys(), link)
 
 

@@ -3,7 +3,7 @@
 A report goes out when it changes, and once a second, which also keeps the offsets fresh. Without
 `cluster-single-shard`, the nodes of a shard report only while one of them is *broken*: it has a disk
 fault, is stuck in a script or is cut off on the client ports. A broken primary picks its successor by them.
-Other servers and earlier releases never do, so every reader must handle a node without a report.
+Other servers never do, so every reader must handle a node without a report.
 """
 
 from __future__ import annotations
@@ -72,7 +72,7 @@ def announce(context: Context) -> None:
     In a cluster of several shards, only our own shard needs it. A node that has had one gets the later ones
     too, or it would never learn that a fault has ended.
 
-    With a layout, all nodes get it: the choice of voters and the planner of Shoal 0.4 depend on that.
+    With a layout, all nodes get it: the choice of voters depends on that.
     """
     view = context.view
     has_broken_node = _has_broken_node(context)

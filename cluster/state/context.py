@@ -383,9 +383,8 @@ class Context:
         is_paused = self.manual.offset_is_final and me.is_primary
         is_recent = self.reports_sync
         allows_early = settings.allows_early_replacement and not self.has_stopped
-        if self.view.clean_stop is not None and me.is_primary:
-            message_flags |= MessageFlag.STOPPED
-        elif self.startup.restart is Restart.CLEAN:
+        is_exiting = self.view.clean_stop is not None and me.is_primary
+        if self.startup.restart is Restart.CLEAN and not is_exiting:
             message_flags |= MessageFlag.RESUMED
         if me.is_volatile:
             message_flags |= MessageFlag.VOLATILE

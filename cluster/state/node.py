@@ -39,8 +39,6 @@ class Link:
     """Whether any packet has arrived. A proxy may accept a connection for a node that is down."""
     peer_knows_us: bool = False
     """Whether a ping on it has shown that we are in the peer's view (see cluster_state.py)."""
-    has_announced_stop: bool = False
-    """Whether its peer, an earlier release, has announced its clean stop on this link or beside it."""
     pinged_ms: int = 0
     """The time of its last PING, which is ours on an outbound link and the peer's on an inbound one."""
     pings: int = 0
@@ -159,8 +157,6 @@ class Node:
     """Whether it has `cluster-witness`."""
     desired_state: DesiredState | None = None
     """The node's version of the cluster's layout."""
-    supports_fencing: bool = False
-    """Whether it has announced that layout as Shoal 0.4 or later does, which has a fencing table."""
     fencing_table: FencingTable | None = None
     """The copy that it has saved."""
     watermark: Watermark | None = None
@@ -215,18 +211,13 @@ class Node:
 
     @property
     def runs_shoal(self) -> bool:
-        """Whether it runs Shoal 0.3 or later."""
-        return self.contact.version >= Version.UNNUMBERED
+        """Whether it is known to run Shoal."""
+        return self.contact.version >= Version.SHARD_RECORDS
 
     @property
     def is_other_server(self) -> bool:
-        """Whether it runs Redis, Valkey or a Shoal before 0.3."""
+        """Whether it runs Redis or Valkey."""
         return self.contact.version is Version.FOREIGN
-
-    @property
-    def keeps_no_records(self) -> bool:
-        """Whether it is known to run a server without shard records."""
-        return Version.UNKNOWN < self.contact.version < Version.SHARD_RECORDS
 
     @property
     def light_header_publish(self) -> bool:
@@ -239,12 +230,6 @@ class Node:
         """Whether its last header allowed a failover as soon as it exits. Only Shoal nodes say so."""
         header = self.contact.header
         return header is not None and MessageFlag.REPLACE_EARLY in header.message_flags
-
-    @property
-    def lacks_link_proof(self) -> bool:
-        """Whether its last header said that it does not prove `cluster-secret` on the client port."""
-        header = self.contact.header
-        return header is not None and MessageFlag.PROVES_LINKS not in header.message_flags
 
     @property
     def has_resumed(self) -> bool:

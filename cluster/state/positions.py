@@ -11,7 +11,6 @@ class StreamPosition(NamedTuple):
     """An offset in the replication stream with one ID. It stands for all writes up to there."""
 
     replid: str
-    """Empty if Shoal 0.6 has recorded only the offset."""
     offset: int
 
 
@@ -44,7 +43,7 @@ def compare(ancestry: Sequence[Segment], position: StreamPosition) -> Order:
     A copy that lacks the position's ID has either never followed that stream, or has forgotten an old ID.
     """
     for segment in reversed(ancestry):
-        if position.replid in (segment.replid, ""):
+        if position.replid == segment.replid:
             if segment.end >= position.offset:
                 return Order.COVERS
             return Order.UNKNOWN if segment.tail else Order.BEHIND

@@ -11,13 +11,12 @@ from shoal.cluster.state.client_addresses import (
     parse_client_addresses,
 )
 from shoal.cluster.state.former_addresses import FormerAddress, format_addresses, parse_addresses
-from shoal.cluster.state.former_variables import FormerVariables, translate
 from shoal.cluster.state.handoff_state import Handoff, format_ranges, parse_ranges
 from shoal.cluster.state.node import Node
 from shoal.cluster.state.peer_state import Claims, Connection, Contact, DataAge
 from shoal.cluster.state.shard_records import ElectionEpochs, Records, format_records, parse_records
 from shoal.cluster.state.stop_records import format_numbers, parse_numbers
-from shoal.cluster.state.variables import ids, variable
+from shoal.cluster.state.variables import Variables, ids, variable
 from shoal.cluster.state.view import ClusterView
 from shoal.support.lazy_dataclasses import dataclass
 
@@ -44,7 +43,7 @@ class SavedNode:
 
 
 @dataclass(slots=True)
-class SavedConfig(FormerVariables):
+class SavedConfig(Variables):
     """The content of nodes.conf. Exactly one node has the MYSELF flag.
 
     `migrating` and `importing` are (slot, id of the other node) pairs. A view keeps the variables that are
@@ -173,7 +172,6 @@ def restore_view(saved: SavedConfig, now_ms: int) -> ClusterView:
     view.handoffs = {handoff.name: handoff for handoff in saved.handoffs}
     # In a file written by hand or by an old server, the current epoch may be below a config epoch.
     view.current_epoch = max(saved.current_epoch, *(node.config_epoch for node in loaded.values()))
-    translate(saved, view)
     view.records |= {record.shard: record for record in saved.records}
     view.election_epochs = dict(saved.election_epochs)
     view.update_size()

@@ -16,8 +16,6 @@ from shoal.support.lazy_dataclasses import dataclass
 MODULE_ID = int.from_bytes(b"ShoalShd")
 CONFIRMATION = 2
 """The kind of the reply to a leader's question, beside the two kinds of exchange.py."""
-TRANSLATED = 0
-"""The serial number of a record that no leader has written, because it stands for one of Shoal 0.6."""
 
 
 class ShardRecord(NamedTuple):
@@ -90,8 +88,13 @@ def format_records(records: Records) -> str:
 
 
 def parse_records(text: str) -> Records:
-    """Parse the result of `format_records`. Raises ValueError."""
-    return tuple(map(_parse_record, text.split("+"))) if text else ()
+    """Parse the result of `format_records`. Raises ValueError.
+
+    A nodes.conf of 0.7 may have records with the serial number 0, which no leader has written. They are
+    dropped: without a record, a restarted replica waits for its primary all the same.
+    """
+    records = map(_parse_record, text.split("+")) if text else ()
+    return tuple(record for record in records if record.serial)
 
 
 def _parse_record(text: str) -> ShardRecord:

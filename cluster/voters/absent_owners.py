@@ -15,7 +15,6 @@ ahead. It may have missed the failover itself, so each voter sends them too, in 
 from __future__ import annotations
 
 from shoal.cluster.bus.messages import Module
-from shoal.cluster.bus.versions import Version
 from shoal.cluster.health import records
 from shoal.cluster.slot_sets import ranges_of, without
 from shoal.cluster.state.context import Context
@@ -28,7 +27,7 @@ def send_before_vote(context: Context, candidate: Node, link: Link | None) -> No
     send_claims(context, link, _claims(context, candidate))
     if not context.view.votes(candidate):
         records.send_all(context, candidate, link)
-    elif not candidate.keeps_no_records:
+    elif not candidate.is_other_server:
         records.send_shards(context, {candidate.shard_id}, link)
 
 
@@ -37,7 +36,7 @@ def send_before_request(context: Context) -> None:
     view = context.view
     if not context.is_durable and not all(view.voters.groups):
         for voter in view.others():
-            if view.votes(voter) and voter.contact.version >= Version.SHARD_RECORDS:
+            if view.votes(voter) and voter.runs_shoal:
                 send_claims(context, voter.link, _claims(context, voter))
 
 

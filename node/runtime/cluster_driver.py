@@ -185,7 +185,7 @@ class ClusterDriver:
     def stop(self, bus: Bus, saves: NodesFileSaves) -> None:
         """Save nodes.conf for the last time, and then send a primary's closed shard record to all nodes.
 
-        A last heartbeat follows, whose header tells the peers that the stop is clean.
+        A last heartbeat follows, whose header withdraws the consent to a fast failover.
         """
         cluster = self.server.cluster
         assert cluster is not None

@@ -39,7 +39,7 @@ class Reserves:
         self._disk = disk
         self._paths = [nodes_conf.with_name(f"{nodes_conf.name}.{number}.reserve") for number in (1, 2)]
         self._legacy_path = nodes_conf.with_name(f"{nodes_conf.name}.reserve")
-        """The reserve of Shoal 0.4 and older. They overwrite it, so it must never be a link to nodes.conf."""
+        """The only reserve in a folder of Shoal 0.4 or older. `allocate` adopts it."""
         self._allocated_bytes = 0
         """The size that both reserves are known to have. It spares an ordinary save the system calls."""
 

@@ -16,7 +16,7 @@ from shoal.cluster.bus.messages import (
 )
 from shoal.cluster.bus.versions import CURRENT
 from shoal.cluster.state.positions import StreamPosition
-from shoal.cluster.state.shard_records import MODULE_ID, TRANSLATED, ShardRecord
+from shoal.cluster.state.shard_records import MODULE_ID, ShardRecord
 from shoal.node.replication.ancestry import Segment
 from tests.cluster.bitmaps import ranges_to_bitmap
 from tests.cluster.stage import SLOTS, STANDARD, TIMEOUT_MS, A, B, C, D, E, F, Stage, member
@@ -197,13 +197,3 @@ def test_a_closed_record_opens_when_an_older_node_joins():
     stage.receive(C, Ping(MessageType.PONG, Stage.header(stage, C), ()))
     stage.wait(200)
     assert not stage.view.records[A].is_closed
-
-
-def test_a_primary_that_serves_deletes_the_record_that_it_has_from_an_older_release():
-    """It says that a replica may have won, so no version of the primary's own can replace it."""
-    stage = Stage(B, (*STANDARD, member(F, B)))
-    stage.view.records[B] = ShardRecord(B, 5, TRANSLATED, F, POSITION, is_closed=False, is_saved=False)
-    for _ in range(12):
-        stage.pongs(A, C, D, E, F)
-        stage.wait(TIMEOUT_MS // 4)
-    assert stage.view.state_ok and stage.view.records[B].leader == B

@@ -13,7 +13,6 @@ from shoal.cluster.state.positions import Order, StreamPosition, compare
 from shoal.cluster.state.saved import restore_view, saved_config
 from shoal.cluster.state.shard_records import (
     MODULE_ID,
-    TRANSLATED,
     ShardRecord,
     format_records,
     parse_records,
@@ -50,7 +49,7 @@ def test_a_later_epoch_beats_a_later_serial_number_and_an_open_record_wins_a_tie
 
 
 def test_records_survive_their_text_form():
-    records = RECORD, RECORD._replace(position=StreamPosition("", 0), is_closed=False, is_saved=True)
+    records = RECORD, RECORD._replace(is_closed=False, is_saved=True)
     assert parse_records(format_records(records)) == records
 
 
@@ -76,7 +75,7 @@ def test_a_malformed_record_and_one_from_an_epoch_to_come_are_ignored(payload):
     [
         (MessageFlag.EXT_DATA, 0, Version.FOREIGN),
         (MessageFlag.EXT_DATA, CURRENT, Version.FOREIGN),
-        (SHOAL, 0, Version.UNNUMBERED),
+        (SHOAL, 0, Version.UNSUPPORTED),
         (SHOAL, CURRENT, CURRENT),
         (SHOAL, 255, CURRENT),
     ],
@@ -100,17 +99,15 @@ def view_of_release(variables):
 
 
 @pytest.mark.parametrize(
-    ("variables", "leader", "epoch", "offset", "is_saved"),
+    "variables",
     [
-        (f"finalOffsets {A}/90 missedOffsets {D}/53", A, 1, 90, True),
-        (f"missedOffsets {D}/53 resumedOffset 7 primaryUnconfirmed 1", A, 1, 53, False),
-        (f"finalOffsets {A}/90 mayHaveWon {D}", D, 5, 0, False),
+        f"finalOffsets {A}/90 missedOffsets {D}/53",
+        f"missedOffsets {D}/53 resumedOffset 7 primaryUnconfirmed 1",
+        f"finalOffsets {A}/90 mayHaveWon {D}",
+        f"shardRecords {SHARD}/1/0/{A}//90/0/1/0",
     ],
 )
-def test_what_the_release_has_saved_becomes_a_record(variables, leader, epoch, offset, is_saved):
+def test_what_no_leader_has_recorded_is_dropped_at_load(variables):
     view = view_of_release(variables)
-    position = StreamPosition("", offset)
-    assert view.records == {SHARD: ShardRecord(SHARD, epoch, TRANSLATED, leader, position, False, is_saved)}
-    rewritten = format_config(saved_config(view))
-    assert variables.split()[0].encode() not in rewritten
-    assert restore_view(parse_config(rewritten), 1).records == view.records
+    assert not view.records and view.nodes[D].primary is view.nodes[A]
+    assert variables.split()[0].encode() not in format_config(saved_config(view))

@@ -56,5 +56,5 @@ def test_a_time_counts_only_without_a_doubt(doubt):
 def test_only_shoal_gets_the_times(monkeypatch, is_shoal):
     monkeypatch.setattr(pong_times, "MIN_NODES", 2)
     view = Stage(A).view
-    view.nodes[B].contact.version = Version.UNNUMBERED if is_shoal else Version.FOREIGN
+    view.nodes[B].contact.version = Version.SHARD_RECORDS if is_shoal else Version.FOREIGN
     assert (pong_times.build(view, view.nodes[B]) is not None) == is_shoal

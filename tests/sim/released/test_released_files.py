@@ -106,6 +106,19 @@ def test_a_replica_takes_over_from_a_primary_that_has_lost_its_files(name, files
     cluster.assert_has_the_data()
 
 
+def test_replicas_without_a_record_wait_for_their_last_primary(files):
+    cluster = Upgraded("4bc8a32d-default", files)
+    primary, *replicas = cluster.shards[0]
+    for node in cluster.nodes[1:]:
+        node.start()
+    cluster.run(10 * NODE_TIMEOUT_MS)
+    assert not any(replica.server.is_primary for replica in replicas)
+    primary.start()
+    cluster.run_until(cluster.is_settled, "the cluster serves")
+    assert cluster.owner_of(0) is primary
+    cluster.assert_has_the_data()
+
+
 @pytest.mark.parametrize("name", DEFAULT)
 def test_a_replica_that_returns_to_an_unrelated_primary_keeps_its_keys(name, files):
     cluster = Upgraded(name, files)
