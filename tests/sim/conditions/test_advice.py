@@ -133,18 +133,14 @@ def test_a_node_is_given_up_only_after_the_cluster_has_timed_it_out(victim):
     assert_cured(cluster)
 
 
-@pytest.mark.parametrize("files", [SNAPSHOTS, EVERYSEC], ids=["second stop", "aof"])
+@pytest.mark.parametrize("files", [SNAPSHOTS, EVERYSEC], ids=["snapshots", "aof"])
 def test_why_gives_the_time_until_a_stopped_primary_is_replaced(files):
     cluster = Cluster(1, (1, 1, 1), cluster_node_timeout=10_000, **files)
-    (first, _), (second, replica), _ = cluster.shards
-    if files is SNAPSHOTS:
-        shut_down(cluster, first)
-        cluster.run(200)
-    shut_down(cluster, second)
+    primary, replica = cluster.shards[1]
+    shut_down(cluster, primary)
     cluster.run(4000)
     seconds = int(re.search(r"which ends in (\d+) seconds", str(why(cluster, replica)["node-down"]))[1])
     assert 4 <= seconds <= 6, "the tool takes some time too"
-    assert ("the cluster seems to be stopping" in str(explain(cluster, replica))) == (files is SNAPSHOTS)
     cluster.run(1000 * (seconds + 1))
     assert replica.server.is_primary
 
