@@ -7,9 +7,8 @@ from urllib.parse import urlsplit
 from shoal.cli.embedded.group import NodeGroup
 from shoal.cli.embedded.single_shard import SingleShard
 
-URL_FIELDS = ("url", "host", "port")
-"""These describe the endpoint that the application uses. The others describe the whole group."""
-FIELDS = (*URL_FIELDS, "nodes", "sentinel", "cacert")
+FIELDS = ("url", "host", "port", "nodes", "sentinel", "cacert")
+"""The first three describe the endpoint that the application uses. The others describe the whole group."""
 
 
 def read_field(field: str, group: NodeGroup, url: str) -> str:

@@ -13,7 +13,7 @@ import pytest
 
 from shoal.cli.embedded import Cluster, Error, Server, SingleShard
 from shoal.cli.embedded.directives import Config
-from shoal.cli.embedded.exports import FIELDS, URL_FIELDS, read_field
+from shoal.cli.embedded.exports import FIELDS, read_field
 from shoal.cli.embedded.group import (
     NodeGroup,
     configure_for_test,
@@ -32,6 +32,7 @@ if TYPE_CHECKING:
 Group = TypeVar("Group", bound=NodeGroup)
 
 _PRIMARY_URL = "shoal_single_shard.primary_url"
+_STABLE_URL = "shoal_single_shard.stable_url"
 IS_RERUN = pytest.StashKey[bool]()
 """Set on a test while exploring runs it again. Nobody reads the reports of those runs."""
 
@@ -158,9 +159,7 @@ class Servers:
         """Start the server now, for tests that find it without a fixture."""
         self._port = port
         variables = [parse_variable(option, self.standalone.fixture) for option in options]
-        self._shard_needs_proxy = any(
-            each.source == self.single_shards.fixture and each.field in URL_FIELDS for each in variables
-        )
+        self._shard_needs_proxy = any(each.source == _STABLE_URL for each in variables)
         try:
             if port:
                 self._serve(self.standalone.fixture)
@@ -181,7 +180,7 @@ class Servers:
         Returns them, and the URL of the database that their client fixture uses.
         """
         pools = {pool.fixture: pool for pool in self._pools}
-        pools[_PRIMARY_URL] = self.single_shards
+        pools[_PRIMARY_URL] = pools[_STABLE_URL] = self.single_shards
         if (pool := pools.get(fixture)) is None:
             raise pytest.UsageError(
                 f"--shoal-env=NAME= takes one of {', '.join(pools)}, not {fixture};"
@@ -189,10 +188,8 @@ class Servers:
             )
         pool.is_service = True
         group = pool.get(Marker())
-        if fixture == _PRIMARY_URL:
-            return group, group.primary_url()
-        if pool is self.single_shards and self._shard_needs_proxy:
-            return group, group.stable_url(0)
+        if pool is self.single_shards:
+            return group, group.stable_url(0) if fixture == _STABLE_URL else group.primary_url()
         if pool is self.plain_clusters:
             return group, group.stable_url()
         return group, group.url

@@ -48,7 +48,9 @@ def test_the_report_of_a_failure_describes_the_nodes() -> None:
 
 def test_a_fault_hits_the_applications_server_or_the_plugin_objects() -> None:
     options = "--shoal-env=SHARD=shoal_single_shard", "--shoal-env=CLUSTER=shoal_plain_cluster"
-    output = run_suite("applications.py", *options, status=1)
+    output = run_suite(
+        "applications.py", *options, "--shoal-env=PROXY=shoal_single_shard.stable_url", status=1
+    )
     assert "1 failed, 5 passed, 1 warning" in output, output
     assert "FAILED applications.py::test_missed" in output
     assert re.search(r"test_doubtful\n.*acts on shoal_server", output)

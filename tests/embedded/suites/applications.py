@@ -42,9 +42,12 @@ def test_doubtful(shoal_server):
 def test_a_shard_fails_over(shoal_single_shard, shoal_redis_sentinel):
     ask("SHARD", "SET", "key", "value")
     assert shoal_redis_sentinel.get("key") == "value"
+    digest = ask("SHARD", "SCRIPT LOAD", "return 1")
     shoal_single_shard.kill(shoal_single_shard.primary)
     shoal_single_shard.wait_ok()
-    assert ask("SHARD", "GET", "key") == b"value"
+    assert ask("SHARD", "GET", "key") == ask("PROXY", "GET", "key") == b"value"
+    with pytest.raises(redis.exceptions.NoScriptError):
+        ask("SHARD", "EVALSHA", digest, 0)
 
 
 def test_a_cluster_loses_the_applications_node(shoal_plain_cluster, shoal_redis_plain):
