@@ -42,7 +42,7 @@ RISKY_PAIRS = [pair for pair in PAIRS if pair[0] in (*STOPS, "fail_over") and pa
 FOLLOW_UPS = (*OPERATIONS, *STOPS[:4], *STOPS[:4], *["start"] * 6, "fail_over", "empty_shard")
 OPERATION_PATIENCE_MS = 120_000
 ABSENCE_SHARE = 0.25
-"""Of the runs with an AOF. All others end with an absence, because their stops cause fast failovers."""
+"""Of the runs with an AOF. All others end with an absence."""
 ABSENCE_TIMEOUTS = 3
 
 
