@@ -8,6 +8,7 @@ from typing import TypeGuard
 
 import trio
 
+from shoal.cli.commands.no_failover import without_failover
 from shoal.cli.console.output import Json, Printer, confirm, refuse_unless_forced
 from shoal.cli.console.wording import count
 from shoal.cli.diagnosis.losses import recent_loss
@@ -21,7 +22,6 @@ from shoal.cli.migration.plan_runner import move_slots, report_dry_run
 from shoal.cli.migration.preparation import require_movable, resumed_moves
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Client, Credentials, connected
-from shoal.cli.settings.no_failover import without_failover
 from shoal.cli.tasks import POLL_SECONDS, for_each
 from shoal.cli.topology import planned
 from shoal.cli.topology.conditions import possible_winners, reported_conditions
