@@ -65,7 +65,7 @@ def read_source_header(path: Path) -> Mapping[bytes, bytes]:
     return {}
 
 
-def handoffs_beside(aof: Path) -> Sequence[Handoff]:
+def handoffs_beside(aof: Path) -> tuple[Handoff, ...]:
     """Return the migrations of an AOF's node. Only its nodes.conf has those since the last rewrite."""
     path = aof.parent.parent / CONFIG_FILE
     try:

@@ -97,10 +97,7 @@ async def run_add_node(
             printer.warning(f"{new} is a replica of this shard already, and stays one.")
         elif view.single_shard is not None:
             warn_of_growth(view, printer)
-        planned = with_node(view, node)
-        if primary is not None:
-            planned = with_replica(planned, node.id, primary.id)
-        await warn_of_plan(cluster, planned, printer)
+        await warn_of_plan(cluster, _planned_result(view, node, primary), printer)
         omissions = await _copy_settings(
             cluster, newcomer, node, primary, printer, start_in=start_in, own_settings=own_settings
         )
@@ -123,6 +120,11 @@ async def run_add_node(
         _journal(node).delete()
         printer.ok("New node added correctly.")
         printer.document({"nodes": describe_nodes(cluster.view)})
+
+
+def _planned_result(view: Topology, node: LiveNode, primary: LiveNode | None) -> Topology:
+    planned = with_node(view, node)
+    return planned if primary is None else with_replica(planned, node.id, primary.id)
 
 
 async def _copy_settings(

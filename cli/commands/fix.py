@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager
 from functools import partial
+from typing import NamedTuple
 
 from shoal.cli.console.output import Json, Printer, confirm, refuse_unless_forced, text_of
 from shoal.cli.console.wording import count
@@ -100,9 +101,8 @@ async def run_fix(
         await lost_nodes.refuse_to_drop_keys(cluster, repairs)
         _show_plan(cluster.view, repairs, mistaken, printer)
         await _check_strays(cluster, repairs, printer, search_multiple_owners, dry_run=dry_run, force=force)
-        if with_unreachable and (given_up := sum(bool(each.claim or each.lost) for each in repairs)):
-            loss = f"Any keys that only absent nodes have in {count(given_up, 'slot')} are lost."
-            printer.loss(loss, is_accepted=True)
+        if with_unreachable:
+            _state_given_up(repairs, printer)
         if dry_run or not (repairs or mistaken):
             await _report_without_repair(cluster, repairs, printer, has_recovered=recovers)
             return
@@ -110,30 +110,62 @@ async def run_fix(
         if needs_consent and not confirm(printer, "Fix these problems as planned?", assume_yes=yes):
             printer.document(_document(cluster.view, check_slots(cluster.view), repairs, 0))
             return
-        left = repairs
-        keys_moved = 0
-        conflicts: list[Conflict] = []
-        try:
-            for _ in range(_MAX_ROUNDS):
-                doable = [repair for repair in left if with_unreachable or not repair.lost]
-                moved, failures = await _repair(cluster, doable, printer, options, conflicts)
-                keys_moved += moved
-                agreed = await _reach_agreement(cluster)
-                left = await diagnose()
-                is_done = not (left or failures)
-                if is_done or cluster.view.unreachable or _needs_new_consent(repairs, left, yes=yes):
-                    break
-                await lost_nodes.refuse_to_drop_keys(cluster, left)
-        finally:
-            _report_conflicts(conflicts, printer)
-        await _report_kept_strays(cluster, left, printer)
+        outcome = await _repair_in_rounds(
+            cluster, repairs, diagnose, printer, options, with_unreachable=with_unreachable, yes=yes
+        )
+        await _report_kept_strays(cluster, outcome.left, printer)
         await lost_nodes.report_kept_copies(cluster, repairs, printer, is_accepted=force or with_unreachable)
-        _report_left_open(cluster.view, [] if with_unreachable else left, printer)
+        _report_left_open(cluster.view, [] if with_unreachable else outcome.left, printer)
         outages = await _check_service(cluster, printer, has_acted=True)
         health = check_slots(cluster.view)
-        if (left or not (health.sound and agreed)) and not printer.errors:
+        if (outcome.left or not (health.sound and outcome.is_agreed)) and not printer.errors:
             printer.error(f"The repair is not complete. See shoal check {cluster.seed}")
-        printer.document(_document(cluster.view, health, repairs, keys_moved, conflicts, outages))
+        printer.document(
+            _document(cluster.view, health, repairs, outcome.keys_moved, outcome.conflicts, outages)
+        )
+
+
+class _Outcome(NamedTuple):
+    left: Sequence[Repair]
+    is_agreed: bool
+    keys_moved: int
+    conflicts: Sequence[Conflict]
+
+
+async def _repair_in_rounds(
+    cluster: Cluster,
+    planned: Sequence[Repair],
+    diagnose: Callable[[], Awaitable[list[Repair]]],
+    printer: Printer,
+    options: MigrateOptions,
+    *,
+    with_unreachable: bool,
+    yes: bool,
+) -> _Outcome:
+    """Repair and diagnose again, until nothing is left that the user has agreed to."""
+    left = planned
+    keys_moved = 0
+    conflicts: list[Conflict] = []
+    try:
+        for _ in range(_MAX_ROUNDS):
+            doable = [repair for repair in left if with_unreachable or not repair.lost]
+            moved, failures = await _repair(cluster, doable, printer, options, conflicts)
+            keys_moved += moved
+            is_agreed = await _reach_agreement(cluster)
+            left = await diagnose()
+            is_done = not (left or failures)
+            if is_done or cluster.view.unreachable or _needs_new_consent(planned, left, yes=yes):
+                break
+            await lost_nodes.refuse_to_drop_keys(cluster, left)
+    finally:
+        _report_conflicts(conflicts, printer)
+    return _Outcome(left, is_agreed, keys_moved, conflicts)
+
+
+def _state_given_up(repairs: Sequence[Repair], printer: Printer) -> None:
+    if slots := sum(bool(each.claim or each.lost) for each in repairs):
+        loss = f"Any keys that only absent nodes have in {count(slots, 'slot')} are lost."
+        printer.loss(loss, is_accepted=True)
 
 
 async def _refuse_reset_seed(cluster: Cluster, printer: Printer) -> None:

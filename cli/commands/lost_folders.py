@@ -120,9 +120,14 @@ async def _require_copies(cluster: Cluster, local: LocalCluster, lost: Mapping[i
             raise _explain_loss(loss, "those writes", cluster.seed, local)
 
 
+def _known_offset(replica: NodeReport) -> int:
+    """Return a replica's offset, or 0. An AOF may have none to compare."""
+    return int(replica.number("slave_repl_offset"))
+
+
 def _missing_bytes(replica: NodeReport, local: LocalCluster) -> int:
-    """Return how far a replica is known to be behind. A crash with an AOF leaves no offset to compare."""
-    offset = int(replica.number("slave_repl_offset"))
+    """Return how far a replica is known to be behind."""
+    offset = _known_offset(replica)
     wanted = offset_to_reach(replica.node.entry, Path(local.directory), local)
     return max(wanted - offset, 0) if offset else 0
 
@@ -130,7 +135,7 @@ def _missing_bytes(replica: NodeReport, local: LocalCluster) -> int:
 async def _promote_replicas(cluster: Cluster, lost: Mapping[int, NodeEntry], printer: Printer) -> None:
     """Let the newest replica of each lost primary take over, and wait until the others follow it."""
     port_of = {entry.id: port for port, entry in lost.items()}
-    states = await read_states(cluster)
+    poll = poll_from_view(cluster.view, await read_states(cluster))
     recovery = await plan_recovery(cluster)
     successors = [node for node in recovery.successors if node.entry.primary_id in port_of]
     forgotten = [node_id for node_id in recovery.forgotten if node_id in port_of]
@@ -138,10 +143,8 @@ async def _promote_replicas(cluster: Cluster, lost: Mapping[int, NodeEntry], pri
     for node in successors:
         former = port_of[node.entry.primary_id or ""]
         takeover = f"Node {node.address.port} takes over from {former}."
-        if (
-            node.may_have_keys and states[node.id].get("slave_repl_offset", "0") == "0"
-        ):  # see `_missing_bytes`
-            printer.error(f"{takeover} After its crash, nothing shows whether it had missed writes.")
+        if node.may_have_keys and not _known_offset(poll.live[poll.members[node.id]]):
+            printer.error(f"{takeover} Its files do not show whether it had missed writes.")
         else:
             printer.line(takeover)
 

@@ -7,7 +7,7 @@ from contextlib import aclosing, asynccontextmanager, suppress
 from dataclasses import dataclass, replace
 
 from shoal.cli.console.output import Printer
-from shoal.cli.errors import ReplyError
+from shoal.cli.errors import ConnectionLostError, ReplyError
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Client, Credentials, authenticate, connect
 from shoal.cli.settings.copying import Copier, most_typical_primary
@@ -70,6 +70,8 @@ async def copy_settings(
     source = primary or most_typical_primary(members)
     own = await read_settings(new.link)
     model = members.settings[source.id]
+    if model.refusals and not links[source.id].is_usable:  # another run can copy all, so this is no omission
+        raise ConnectionLostError(next(iter(model.refusals.values())))
     printer.step(
         f"Copy the {'functions' if only_functions else 'settings'} of {model.address} to {own.address}"
     )

@@ -93,7 +93,7 @@ TESTED_BY = {
     },
     "cli/slots/test_hidden_keys.py": {
         "test_the_command_that_check_advises_names_stray_keys_and_changes_nothing": [
-            "check._hidden_key_warnings"
+            "check._hidden_key_problems"
         ]
     },
     "cli/test_settings.py": {"test_the_advised_command_saves_a_user": ["differences.Comparison"]},

@@ -73,7 +73,9 @@ def test_the_last_copy_of_three_is_enough(local, kind):
     fill_and_stop(local, "--primaries", 1, kind)
     for index in (0, 1):
         delete(folder(local, index))
-    local.succeeds("up", "--ensure")
+    done = local.run("up", "--ensure")
+    is_unproven = kind == "--durable"  # that replica restarts without an offset
+    assert (done.status, "whether it had missed writes" in done.out) == (is_unproven, is_unproven), done
     assert (roles(local), values(local)) == ("rrp", KEYS)
 
 
