@@ -19,6 +19,7 @@ from shoal.cli.settings.directives import (
     Directives,
     is_about_data,
     is_default,
+    is_secret,
     is_shared,
     may_show,
     meaning,
@@ -178,7 +179,7 @@ class Copier:
             return True
         reason = reason_of(reply) if kind == "users" or may_show(subject) else reply.code
         problem = f"{self.own.address} did not take the {subject} of {self.model.address} ({reason})."
-        if kind == "users" or is_about_data(subject) or not may_show(subject):
+        if kind == "users" or is_about_data(subject) or is_secret(subject):
             self.omissions.append(problem)
         else:
             self.printer.warning(f"{problem} Configure it yourself.")
