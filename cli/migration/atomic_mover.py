@@ -110,7 +110,7 @@ class AtomicMover:
             occupied = await _occupied_slots(target, slots)
         except ReplyError as refusal:
             problem = f"Cannot check for stray keys that an atomic move would delete. {refusal}"
-            raise RefusedError(problem, ErrorCode.DENIED) from None
+            raise RefusedError(problem, ErrorCode.NOT_READY) from None  # a count tells after a trim has ended
         if not occupied:
             return
         problem = f"{self._where}: the target has keys in slot {min(occupied)}"

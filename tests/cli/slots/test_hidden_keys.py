@@ -147,12 +147,16 @@ def test_the_search_for_stray_keys_makes_no_full_node_evict(cluster: list[str]) 
     assert ask(holder, "DBSIZE") == len(KEYS[::2])
 
 
-def test_a_user_without_setslot_moves_slots_to_a_node_that_deletes_others(cluster: list[str]) -> None:
+def test_a_user_without_setslot_moves_slots_once_their_target_has_deleted_others(cluster: list[str]) -> None:
     source, target, third = cluster
     fill(source, KEYS)
     start_endless_trim(target, third)
     login = log_in_without(cluster, "cluster|setslot")
-    assert shoal("reshard", source, "--to", target, "--ranges", "0-9", "--yes", *login).status == 0
+    move = ("reshard", source, "--to", target, "--ranges", "0-9", "--yes", *login)
+    refused = shoal(*move, "--timeout", 300)
+    assert (refused.status, "Cannot check for stray keys" in refused.err) == (1, True)
+    ask(target, "DEBUG", "ASM-TRIM-METHOD", "active", 0)
+    assert shoal(*move).status == 0
     assert read(target, KEYS)
 
 

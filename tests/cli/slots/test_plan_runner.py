@@ -128,7 +128,7 @@ def test_a_mark_set_at_the_last_moment_is_never_overwritten(tmp_path, monkeypatc
         done = shoal(*reshard(source.address, target.address))
         assert targets == [other_id]
         assert "these were left to them: [2]" in done.out
-        assert done.lines[-1].startswith("[OK] Moved 5 slots")
+        assert done.lines[-1].startswith("Moved 5 slots")
         assert source.ask("CLUSTER", "SETSLOT", 2, "MIGRATING", other_id, "NX") == "OK"
 
 
