@@ -188,7 +188,8 @@ def _on_records(context: Context, sender: Node, message: Module, link: Link) -> 
     record = records.own(context)
     if record is not None and record != previous:
         clean_stops.record_newer_version(context, previous, record)
-        election.reconsider(context, record)
+        if not manual_failover.shows_same_pause(context, sender, message.header):
+            election.reconsider(context, record)
 
 
 def _on_health_message(context: MachineContext, sender: Node, message: Module, link: Link) -> None:

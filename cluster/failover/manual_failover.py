@@ -165,6 +165,15 @@ def receive_offset(context: FailoverContext, sender: Node, header: Header) -> No
         _start_when_caught_up(context)
 
 
+def shows_same_pause(context: Context, sender: Node, header: Header) -> bool:
+    """On the replica: whether a header shows that our primary is still paused at the offset that we know.
+
+    A shard record in such a packet is from before the pause, even if it is new to us.
+    """
+    is_paused = sender is context.myself.primary and MessageFlag.PAUSED in header.message_flags
+    return is_paused and header.replication_offset == context.manual.primary_offset
+
+
 def _start_when_caught_up(context: Context) -> None:
     if context.manual.primary_offset == context.offset:
         _start(context)

@@ -2,9 +2,21 @@
 
 from __future__ import annotations
 
+import pytest
+
 from shoal.cluster import effects as fx
 from shoal.cluster import events as ev
-from shoal.cluster.bus.messages import FailoverAuthRequest, ManualFailoverStart, MessageFlag, Ping
+from shoal.cluster.bus.messages import (
+    FailoverAuthAck,
+    FailoverAuthRequest,
+    ManualFailoverStart,
+    MessageFlag,
+    Module,
+    Ping,
+)
+from shoal.cluster.exchange import REPORT
+from shoal.cluster.state.positions import StreamPosition
+from shoal.cluster.state.shard_records import MODULE_ID, ShardRecord
 from tests.cluster.stage import A, B, C, D, E, Stage
 from tests.cluster.world import ClusterWorld, has_converged
 
@@ -128,3 +140,23 @@ def test_a_manual_failover_is_quick_and_loses_nothing() -> None:
     )
     assert not primary.paused_until_ms and successor.keys == {0: 1}
     assert not any(fx.ClusterStateChanged(ok=False) in host.log for host in hosts)
+
+
+@pytest.mark.parametrize(
+    ("flags", "offset", "goes_on"),
+    [(PAUSED, 100, True), (PAUSED, 120, False), (MessageFlag.EXT_DATA, 100, False)],
+)
+def test_a_new_shard_record_ends_the_failover_unless_it_comes_from_the_same_pause(
+    flags, offset, goes_on
+) -> None:
+    stage = replica()
+    stage.ask(ev.Failover())
+    stage.receive(A, stage.ping(A, message_flags=PAUSED, replication_offset=100))
+    shard, epoch = stage.view.myself.shard_id, stage.view.nodes[A].config_epoch
+    record = ShardRecord(shard, epoch, 1, A, StreamPosition("9" * 40, 100), is_closed=False, is_saved=False)
+    header = stage.header(A, message_flags=flags, replication_offset=offset)
+    stage.receive(A, Module(header, MODULE_ID, REPORT, f"{record} ".encode()))
+    assert stage.view.records[shard] == record
+    for voter in (B, C):
+        stage.receive(voter, FailoverAuthAck(stage.header(voter)))
+    assert stage.view.myself.is_primary == goes_on
