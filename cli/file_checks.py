@@ -258,6 +258,24 @@ def aof_files(aof: Path) -> tuple[Path, ...]:
     return files_of_manifest(aof) if aof.suffix == ".manifest" else (aof,)
 
 
+def read_source_header(path: Path) -> Mapping[bytes, bytes]:
+    """Return the header of a snapshot, or of the one that begins an AOF. Raises OSError."""
+    for first in aof_files(path)[:1] if is_aof(path) else (path,):
+        with first.open("rb") as file:
+            if file.read(max(map(len, SIGNATURES))).startswith(SIGNATURES):
+                return read_header(first)
+    return {}
+
+
+def is_aof_base(snapshot: Path) -> bool:
+    """Whether a snapshot was written as the beginning of an AOF. False if it is damaged."""
+    try:
+        header = read_source_header(snapshot)
+    except RdbError:
+        return False
+    return b"1" in (header.get(b"aof-base"), header.get(b"aof-preamble"))
+
+
 def files_of_manifest(path: Path) -> tuple[Path, ...]:
     """Return the files in a manifest in order, base first. Raises CliError or OSError."""
     try:

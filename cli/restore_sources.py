@@ -6,22 +6,19 @@ copy. So if a folder has both, the user must name one.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from shoal.cli.backup_files import SNAPSHOT_PATTERN, Snapshot, find_snapshots, holds_backup
 from shoal.cli.console.wording import count
 from shoal.cli.errors import CliError
-from shoal.cli.file_checks import aof_files, check_aof, is_aof, read_header
+from shoal.cli.file_checks import aof_files, check_aof, is_aof, is_aof_base
 from shoal.cli.local.state import CONFIG_FILE
 from shoal.cli.restore_plan import owned_slots
 from shoal.cluster.nodes_conf.config_checks import NodesConfError
 from shoal.cluster.nodes_conf.config_file import parse_config
 from shoal.cluster.slots import SLOT_COUNT
 from shoal.cluster.state.handoff_state import Handoff
-from shoal.node.persistence.errors import RdbError
-from shoal.node.persistence.rdb_format import SIGNATURES
 
 _SNAPSHOTS = "*.[rR][dD][bB]"
 
@@ -56,15 +53,6 @@ def find_gaps(source: Path, snapshots: Sequence[Snapshot]) -> Iterator[str]:
             yield f"{path} is left out, because it is no part of this backup."
 
 
-def read_source_header(path: Path) -> Mapping[bytes, bytes]:
-    """Return the header of a snapshot, or of the one that begins an AOF. Raises OSError."""
-    for first in aof_files(path)[:1] if is_aof(path) else (path,):
-        with first.open("rb") as file:
-            if file.read(max(map(len, SIGNATURES))).startswith(SIGNATURES):
-                return read_header(first)
-    return {}
-
-
 def handoffs_beside(aof: Path) -> tuple[Handoff, ...]:
     """Return the migrations of an AOF's node. Only its nodes.conf has those since the last rewrite."""
     path = aof.parent.parent / CONFIG_FILE
@@ -80,15 +68,8 @@ def _unread_rest(path: Path) -> Iterator[str]:
         files = aof_files(manifest)
         if path in files and any(each.stat().st_size for each in files if each != path):
             yield f"{path.name} is only a part of an AOF. For all of it, restore {manifest}"
-    if not is_aof(path) and _begins_aof(path) and check_aof(path, now_ms=0).commands:
+    if not is_aof(path) and is_aof_base(path) and check_aof(path, now_ms=0).commands:
         yield f"{path.name} has commands after its snapshot. To restore them too, end its name in .aof"
-
-
-def _begins_aof(path: Path) -> bool:
-    with suppress(RdbError):  # the load reports the damage
-        header = read_source_header(path)
-        return b"1" in (header.get(b"aof-base"), header.get(b"aof-preamble"))
-    return False
 
 
 def _manifests_in(folder: Path) -> list[Path]:

@@ -268,8 +268,8 @@ async def _check_strays(
     loss = f"This repair brings back stray keys, which may be outdated or deleted by now: {names}"
     search = " --search-multiple-owners" if search_multiple_owners else ""
     remedy = (
-        "Clients have been using their slots without them. Unless they are the only copies, "
-        f"delete them with `shoal fix {cluster.seed}{search} --erase-stray-keys`."
+        "After an interrupted move or repair, they are the only copies. If the slots' owners have all that "
+        f"you need, delete them with `shoal fix {cluster.seed}{search} --erase-stray-keys`."
     )
     if dry_run and not force:  # it goes on, to report the whole plan
         printer.error(f"{loss}. {remedy} To bring them back, add --force.")

@@ -17,13 +17,13 @@ from shoal.cli.compaction_rules import CompactionRuleCopier, read_compaction_rul
 from shoal.cli.console.output import Printer, confirm, refuse_unless_forced, text_of
 from shoal.cli.console.wording import count
 from shoal.cli.errors import CliError, ReplyError
-from shoal.cli.file_checks import keys_in_doubt
+from shoal.cli.file_checks import keys_in_doubt, read_source_header
 from shoal.cli.function_libraries import load_library
 from shoal.cli.migration.key_mover import MigrateOptions
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import CALL_TIMEOUT, Client, Credentials
 from shoal.cli.restore_plan import Contents, Part, Plan, Rank, migrating_slots, owned_slots, plan_restore
-from shoal.cli.restore_sources import find_gaps, find_sources, handoffs_beside, read_source_header
+from shoal.cli.restore_sources import find_gaps, find_sources, handoffs_beside
 from shoal.cli.search_indexes import IndexCopier, databases_with_definitions, read_definitions
 from shoal.cli.settings.reading import read_libraries, reason_of
 from shoal.cli.snapshot_server import SnapshotServer, open_snapshot_server

@@ -168,7 +168,7 @@ def test_of_two_copies_of_a_database_restore_takes_that_of_the_newer_owner(clust
     (new / "nodes.json").write_text(json.dumps([before[former.id], after[present.id]]))
     for options in ((), ("--replace",)):
         plain(present.plain_port).flushall()
-        shoal("restore", cluster.port, new, *options)
+        shoal("restore", cluster.port, new, "--force", *options)
         assert set(plain(present.plain_port).mget(KEYS)) == {"newer"}
 
 

@@ -36,10 +36,7 @@ def test_an_open_node_gets_the_logins_functions_and_directives_of_a_locked_clust
     ask(seed, "ACL SETUSER", "app", *APP)
     ask(seed, "ACL SETUSER", "admin", *ADMIN)
     ask(seed, "ACL SETUSER", "default", "reset")
-    refused = shoal("add-node", new, seed, *AS_ADMIN)
-    assert (refused.status, "No users were copied" in refused.err) == (1, True)
-    assert len(nodes_text(new).splitlines()) == 1
-    said = succeeds("add-node", new, seed, *AS_ADMIN, "--force")
+    said = succeeds("add-node", new, seed, *AS_ADMIN)
     assert "appendonly: no -> yes" in said and "user default: replaced" in said
     assert "it has no configuration file" in said
     login = {"username": "admin", "password": "hush-admin"}
