@@ -17,16 +17,18 @@ from shoal.cluster.state.stop_records import CleanStop, Restart
 
 def stop(context: Context, *, is_in_script: bool) -> None:
     """Record what the next start needs to know. The runtime then saves nodes.conf and exits."""
-    context.has_stopped = True
-    if context.is_durable:
-        return
+    if not context.is_durable:
+        _record_stop(context, is_in_script=is_in_script)
+    leader.stop(context)
+
+
+def _record_stop(context: Context, *, is_in_script: bool) -> None:
     view = context.view
     view.has_left_early |= _is_leaving_early(context)
     may_lack_writes = context.startup.restart is Restart.UNCLEAN
     if context.has_current_files and context.has_shard_data and not may_lack_writes:
         has_keys = None if is_in_script else not context.dataset.is_empty()
         view.clean_stop = CleanStop(context.offset, has_keys)
-    leader.stop(context)
 
 
 def _is_leaving_early(context: Context) -> bool:

@@ -280,6 +280,7 @@ def _is_absent(replica: Node) -> bool:
 def stop(context: Context) -> None:
     """Store the last version, closed if possible. The runtime sends it after the last save of nodes.conf."""
     tenure = context.tenure
+    tenure.has_ended = True
     if tenure.stage is Stage.NEW or context.is_durable or not leads(context) or _has_later_record(context):
         return
     is_saved = context.view.clean_stop is not None

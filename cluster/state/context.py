@@ -212,8 +212,6 @@ class Context:
         self.refreshed_offset = 0, 0
         """The `recent_offset` that was last saved for its own sake, and when."""
         self.startup = Startup()
-        self.has_stopped = False
-        """Whether this node has finished its files, and only sends its last packets."""
         self.tenure = Tenure()
 
         self.election = Election()
@@ -382,7 +380,7 @@ class Context:
         primary = me.shard_primary
         is_paused = self.manual.offset_is_final and me.is_primary
         is_recent = self.reports_sync
-        allows_early = settings.allows_early_replacement and not self.has_stopped
+        allows_early = settings.allows_early_replacement and not self.tenure.has_ended
         is_exiting = self.view.clean_stop is not None and me.is_primary
         if self.startup.restart is Restart.CLEAN and not is_exiting:
             message_flags |= MessageFlag.RESUMED

@@ -76,6 +76,8 @@ class Tenure:
     published_ms: int = 0
     confirmed_by: set[str] = field(default_factory=set)
     """The IDs of the voters that have saved our latest version."""
+    has_ended: bool = False
+    """Whether the node has finished its files for a clean stop, and only sends its last packets."""
 
 
 Records = tuple[ShardRecord, ...]
