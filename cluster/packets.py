@@ -188,7 +188,7 @@ def _on_records(context: Context, sender: Node, message: Module, link: Link) -> 
     record = records.own(context)
     if record is not None and record != previous:
         clean_stops.record_newer_version(context, previous, record)
-        if not manual_failover.shows_same_pause(context, sender, message.header):
+        if not manual_failover.shows_same_pause(context, sender):
             election.reconsider(context, record)
 
 

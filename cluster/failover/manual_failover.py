@@ -165,12 +165,15 @@ def receive_offset(context: FailoverContext, sender: Node, header: Header) -> No
         _start_when_caught_up(context)
 
 
-def shows_same_pause(context: Context, sender: Node, header: Header) -> bool:
-    """On the replica: whether a header shows that our primary is still paused at the offset that we know.
+def shows_same_pause(context: Context, sender: Node) -> bool:
+    """On the replica: whether the last packet shows our primary still paused at the offset that we know.
 
     A shard record in such a packet is from before the pause, even if it is new to us.
     """
-    is_paused = sender is context.myself.primary and MessageFlag.PAUSED in header.message_flags
+    header = sender.contact.header
+    if header is None or sender is not context.myself.primary:
+        return False
+    is_paused = MessageFlag.PAUSED in header.message_flags
     return is_paused and header.replication_offset == context.manual.primary_offset
 
 
