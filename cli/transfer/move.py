@@ -88,8 +88,9 @@ async def _save(node: Client) -> None:
         (reply,) = await node.call_many([("BGREWRITEAOF" if has_aof else "BGSAVE",)])
         if not isinstance(reply, ReplyError):
             break
+        refusal = str(reply)
     else:
-        raise ReplyError(f"{reply} (saving {node.address})")
+        raise ReplyError(f"{refusal} (saving {node.address})")
     info = await _wait_for_saves(node)
     if info.get("aof_last_bgrewrite_status" if has_aof else "rdb_last_bgsave_status") != "ok":
         raise CliError(f"{node.address} has failed to save its keys; see its log")
