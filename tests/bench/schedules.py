@@ -161,7 +161,7 @@ def only_the_primaries_return(cluster: Cluster) -> None:
     for node in primaries:
         node.stop()
         time.sleep(GAP_SECONDS)
-        accepts_write(cluster.replica)  # only after a fast failover
+        accepts_write(cluster.replica)  # only if the stop has caused a failover
     for node in replicas:
         node.stop()
     start(primaries)
