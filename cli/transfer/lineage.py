@@ -24,8 +24,11 @@ from shoal.cli.transfer.retries import raise_outage
 from shoal.cli.transfer.router import Router
 from shoal.cli.transfer.sources import read_identity
 
-_FLUSHES = ("flushall", "flushdb", "swapdb", "sflush", "cluster|flushslot")
-"""The commands that take keys away without naming them. INFO does not tell from which database."""
+_FLUSHES = ("flushall", "flushdb", "plain-flush", "swapdb", "sflush", "cluster|flushslot")
+"""The commands that take keys away without naming them. INFO does not tell from which database.
+
+Shoal's proxy sends a flush that covers several shards as PLAIN-FLUSH.
+"""
 
 
 class _Process(NamedTuple):

@@ -12,6 +12,7 @@ from pathlib import Path
 
 import pytest
 
+from shoal import Cluster
 from shoal.cli.errors import CliError
 from shoal.cli.transfer import change_filter, dataset, orphans
 from shoal.cli.transfer.importer import Importer
@@ -340,6 +341,17 @@ def test_a_source_that_was_flushed_and_written_to_changes_no_copy(pair, command)
     report = copy(source, target, "--prune").document
     assert (report["conflicts"], report["orphaned"]) == (["fragment"], ["lost"])
     assert target.ask("MGET", "lost", "fragment") == ["old", "old"]
+
+
+def test_a_flush_through_the_proxy_is_no_deletion(pair):
+    _, target = pair
+    with Cluster(primaries=1, replicas=0, plain=True) as cluster, cluster.plain_client(db=0) as proxy:
+        command = "import", target.address, "--from", cluster.plain_url(db=0), "--prune"
+        proxy.set("lost", "old")
+        assert shoal(*command).status == 0
+        proxy.flushdb()
+        proxy.set("new", "new")
+        assert (shoal(*command).status, target.ask("GET", "lost")) == (1, "old")
 
 
 @pytest.mark.parametrize("call", ["'FLUSHDB'", "'SWAPDB', 3, 4"])
