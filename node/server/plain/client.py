@@ -390,14 +390,16 @@ class PlainClient(RequestSender):
         A client that has timed out may repeat its command elsewhere, so a delayed request must not run later.
         It is dropped if its first request can be withdrawn, and has had to wait for a primary or was
         unanswered for `PROMPT_MS`. An upstream that has just begun to open, or unread replies, excuse the
-        latter. A blocking command is unblocked, so it takes only what is there. If that is impossible, as for
-        WAIT, the client is dropped too. `client_eof.py` has all the rules.
+        latter. A blocking command is unblocked, so it takes only what is there. If that is impossible for one
+        that writes, the client is dropped too. WAIT may not block at all, so only its silence drops the
+        client. `client_eof.py` has all the rules.
         """
         operation = self._first_operation
         self.fast_path_blocking_upstreams = None
         self._eof.input_ended(self, is_retrying=self._backoff.request is not None)
         is_uninterruptible = operation and operation.may_block and operation.timeout is None
-        if is_uninterruptible or (self._eof.forbids_sending and self._can_withdraw()):
+        may_write_later = is_uninterruptible and self.requests[0].may_write
+        if may_write_later or (self._eof.forbids_sending and self._can_withdraw()):
             self._abandon()
         else:
             self._interrupt_blocking()

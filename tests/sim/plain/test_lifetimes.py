@@ -212,6 +212,14 @@ def test_a_client_that_half_closes_gets_the_answer_of_all_nodes():
     assert all_replies(cluster, client) == [0, 1]
 
 
+@pytest.mark.parametrize(("replicas", "replies"), [(0, [0, 1]), (5, [])])
+def test_wait_ends_a_client_that_half_closes_only_if_it_blocks(replicas, replies):
+    cluster = PlainCluster(0)
+    client = cluster.plain(1)
+    send(client, f"WAIT {replicas} 0;INCR n", then_eof=True)
+    assert all_replies(cluster, client) == replies
+
+
 def test_a_client_that_half_closes_is_served_up_to_the_command_that_waits():
     cluster = PlainCluster(0)
     client, end = cluster.plain(1), pause(cluster)

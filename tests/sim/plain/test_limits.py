@@ -80,7 +80,7 @@ def test_a_wait_for_replicas_ends_with_its_client():
     cluster = PlainCluster(0)
     client = cluster.plain()
     client.send("WAIT", 1, 0)
-    cluster.run(50)
+    cluster.run(150)  # an earlier EOF may be the end of a pipeline
     assert sum(map(cluster.links_on, cluster.nodes)) == 3
     client.close()
     assert sum(map(cluster.links_on, cluster.nodes)) == 0
