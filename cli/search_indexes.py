@@ -24,6 +24,7 @@ from shoal.cli.network.snapshot_download import receive_snapshot
 from shoal.cli.snapshot_server import open_snapshot_server
 from shoal.cli.topology.discovery import Cluster, expect_list, read_info
 from shoal.cli.transfer.retries import raise_outage
+from shoal.cli.transfer.router import Router
 
 _CREATE = b"FT.CREATE"
 _ALIAS = b"FT.ALIASADD"
@@ -44,6 +45,13 @@ class Name(NamedTuple):
     def __str__(self) -> str:
         where = f" in database {self.database}" if self.database else ""
         return _TITLES[self.command] + text_of(self.name) + where
+
+    @property
+    def description(self) -> str:
+        """Its kind and its name, without an article."""
+        if self.command == _SYNONYMS:
+            return f"synonym group {text_of(self.group)} of {text_of(self.name)}"
+        return f"{'search index' if self.command == _CREATE else 'index alias'} {text_of(self.name)}"
 
 
 Definitions: TypeAlias = dict[Name, list[bytes]]
@@ -76,6 +84,12 @@ async def databases_with_definitions(link: Client) -> list[int]:
     return [each for each in numbers if isinstance(each, int)] if isinstance(numbers, list) else []
 
 
+async def find_indexed_databases(side: Router) -> list[int]:
+    """List database 0, and those that have indexes or dictionaries of their own on any primary."""
+    found = await side.on_primaries(databases_with_definitions)
+    return sorted({0}.union(*found.values()))
+
+
 async def list_indexes(node: Client) -> list[Name]:
     """Name the indexes of the selected database. Raises ReplyError if the server may hide some."""
     (listed,) = await node.call_many([("FT._LIST",)])
@@ -85,6 +99,23 @@ async def list_indexes(node: Client) -> list[Name]:
         if info.get("search_number_of_indexes") != "0":
             raise listed
     return _index_names(listed) if isinstance(listed, list) else []
+
+
+async def read_comparable_definitions(link: Client, credentials: Credentials) -> Definitions:
+    """Read the definitions of Shoal or Redis in a form that is the same on all servers. Raises CliError."""
+    try:
+        definitions = await read_definitions(link)
+    except ReplyError as error:
+        raise_outage(error)
+        if not (listed := await list_indexes(link)):
+            return {}
+        async with _serve_definitions(link.address, credentials) as snapshot:
+            definitions = await read_definitions(snapshot)
+        if unreadable := set(listed) - definitions.keys():
+            raise CliError(f"Shoal cannot read the format of {_listed(unreadable)}") from None
+    return {
+        name: sorted(words) if name.command == _SYNONYMS else words for name, words in definitions.items()
+    }
 
 
 def _in_database(definitions: Definitions, database: int) -> Definitions:

@@ -12,7 +12,7 @@ from shoal.cli.function_libraries import list_libraries
 from shoal.cli.migration.progress import progress_for
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import CALL_TIMEOUT, Credentials
-from shoal.cli.search_indexes import list_indexes
+from shoal.cli.search_indexes import Definitions, find_indexed_databases, read_comparable_definitions
 from shoal.cli.transfer.coverage import warn_of_no_key
 from shoal.cli.transfer.dataset import Dataset
 from shoal.cli.transfer.scan import count_matching
@@ -61,7 +61,7 @@ async def run_compare(first: Side, second: Side, printer: Printer, *, patterns: 
         # INFO only adds databases: a Sentinel, a proxy or a hosted service may list none.
         pairs = {named[0]: named[-1]} if named else {each: each for each in sorted({0, *sizes_a, *sizes_b})}
         if not patterns:
-            await _compare_definitions(a, b, printer, is_whole=not named)
+            await _compare_definitions(a, b, printer, named)
         total = 0
         for database in pairs.keys() & sizes_a.keys():
             total += await count_matching(a, database, selection) if patterns else sizes_a[database]
@@ -84,33 +84,49 @@ async def run_compare(first: Side, second: Side, printer: Printer, *, patterns: 
     _report(findings, printer, shows_databases=not named and any(pairs))
 
 
-async def _compare_definitions(a: Dataset, b: Dataset, printer: Printer, *, is_whole: bool) -> None:
-    """Compare the function libraries, and the names of the search indexes in database 0.
+async def _compare_definitions(a: Dataset, b: Dataset, printer: Printer, named: Sequence[int]) -> None:
+    """Compare the function libraries and the search indexes. `named` has the databases of the URLs.
 
-    Unless the whole servers are compared, B only needs A's libraries, because its databases share them.
+    If there are any, B only needs what an import would bring from A, because its databases share the rest.
     """
+    if named:
+        has_indexes = named[0] in await find_indexed_databases(a)
+        databases = ([named[0]], [named[-1]]) if has_indexes else ([], [])
+    else:
+        databases = await find_indexed_databases(a), await find_indexed_databases(b)
     found = []
-    for side in (a, b):
+    for side, indexed in zip((a, b), databases, strict=True):
         try:
-            found.append(await _read_definitions(side, with_indexes=is_whole))
-        except ReplyError as error:
+            found.append(await _read_definitions(side, indexed, shows_databases=not named))
+        except CliError as error:
             printer.error(
-                f"Cannot list the function libraries or search indexes of {side.cluster.seed}: {error}. "
+                f"Cannot read the function libraries or search indexes of {side.cluster.seed}: {error}. "
                 "To compare only the keys, add --match '*'."
             )
             return
     in_a, in_b = found
-    for name in sorted(in_a.keys() | in_b.keys() if is_whole else in_a):
+    for name in sorted(in_a if named else in_a.keys() | in_b.keys()):
         if name not in in_a or name not in in_b:
             printer.error(f"The {name} is only in {'A' if name in in_a else 'B'}.")
         elif in_a[name] != in_b[name]:
-            printer.error(f"The {name} has other code.")
+            printer.error(f"The {name} has another definition.")
 
 
-async def _read_definitions(side: Dataset, *, with_indexes: bool) -> dict[str, bytes]:
-    found = {f"function library {text_of(name)}": code for name, code in (await list_libraries(side)).items()}
-    if with_indexes:
-        found |= {f"search index {name}": b"" for name in await side.on_any_primary(list_indexes)}
+async def _read_definitions(
+    side: Dataset, databases: Sequence[int], *, shows_databases: bool
+) -> dict[str, list[bytes]]:
+    """Return the libraries, and the search definitions of these databases, by their descriptions."""
+
+    async def read_indexes() -> Definitions:
+        link = side.cluster.key_connection(side.owner_of(b""))
+        return await read_comparable_definitions(link, side.cluster.credentials)
+
+    libraries = await list_libraries(side)
+    found = {f"function library {text_of(name)}": [code] for name, code in libraries.items()}
+    for database in databases:
+        await _select(side, database, is_required=True)
+        where = f" in database {database}" if database and shows_databases else ""
+        found |= {name.description + where: words for name, words in (await side.retry(read_indexes)).items()}
     return found
 
 

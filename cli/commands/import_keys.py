@@ -26,7 +26,7 @@ from shoal.cli.migration.key_mover import MigrateOptions
 from shoal.cli.migration.progress import progress_for
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import CALL_TIMEOUT, Credentials
-from shoal.cli.search_indexes import IndexCopier, databases_with_definitions
+from shoal.cli.search_indexes import IndexCopier, find_indexed_databases
 from shoal.cli.topology.databases import name_databases
 from shoal.cli.topology.discovery import Cluster
 from shoal.cli.topology.health import check_slots, print_check
@@ -106,7 +106,7 @@ async def run_import(
             await require_movable(reader, target)
         if was_stale := describe_stale_replica(source, info):
             refuse_unless_forced(printer, [was_stale], "Import from its primary.", force=force)
-        indexed = await _find_indexed_databases(reader) if "shoal_version" in info else [0]
+        indexed = await find_indexed_databases(reader) if "shoal_version" in info else [0]
         wanted = _choose_databases(source, sizes, indexed, source_database, target_database)
         selection = Selection(tuple(patterns))
         transfers = await _find_possible(wanted, reader, cluster, selection)
@@ -186,11 +186,6 @@ async def _find_possible(
 
 def _kind_of(cluster: Cluster) -> str:
     return "server" if isinstance(cluster, StandaloneGroup) else "cluster"
-
-
-async def _find_indexed_databases(source: Dataset) -> list[int]:
-    found = await source.on_primaries(databases_with_definitions)
-    return sorted({0}.union(*found.values()))
 
 
 async def _find_emptied_databases(

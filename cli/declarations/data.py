@@ -108,7 +108,7 @@ class Compare(Command):
         "  shoal compare redis://OLD/0 redis://NEW/1 --match 'user:*'\n"
         "  shoal compare rediss://ada:PASSWORD@OLD:6380 7000\n"
         "Checks that each key is on both sides, with the same type, value and TTL. It changes nothing.\n"
-        "Without --match, B must also have A's function libraries.\n"
+        "Without --match, B must also have A's function libraries and search indexes.\n"
         "The first address is A, and -a and --user are its login. Both sides may be in use meanwhile."
     )
 

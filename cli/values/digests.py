@@ -108,6 +108,9 @@ async def _read_json(value: _ValueHasher) -> None:
 async def _read_time_series(value: _ValueHasher) -> None:
     info = _fields(await value.call("TS.INFO"))
     value.add(info[b"retentionTime"], sorted(info[b"labels"]), sorted(info[b"rules"]))
+    # Before Redis 8, the default policy is nil, and the limits of IGNORE may be missing.
+    value.add(info.get(b"duplicatePolicy") or b"block")
+    value.add(info.get(b"ignoreMaxTimeDiff", 0), float(info.get(b"ignoreMaxValDiff", 0)))
     start = 0
     while start <= _LAST_TIMESTAMP and (
         samples := await value.call("TS.RANGE", start, "+", "COUNT", value.count)

@@ -86,3 +86,26 @@ def test_libraries_and_indexes_are_compared_and_never_left_out_silently(pair):
         assert f"[ERR] The {name} is only in A." in shoal("compare", a.address, b.address).lines
         assert shoal("compare", url, b.address, "--match", "*").status == 0
         a.ask(*delete)
+
+
+@pytest.mark.parametrize(
+    ("change", "error"),
+    [
+        ("FT.ALTER books SCHEMA ADD year NUMERIC", "The search index books has another definition."),
+        ("FT.ALIASADD shelf books", "The index alias shelf is only in A."),
+        ("FT.SYNUPDATE books cars van", "The synonym group cars of books has another definition."),
+        ("TS.ALTER series DUPLICATE_POLICY SUM", "Found 1 difference in 1 key."),
+        ("TS.ALTER series IGNORE 5 0.5", "Found 1 difference in 1 key."),
+    ],
+)
+def test_the_settings_of_indexes_and_time_series_are_compared(pair, change, error):
+    a, b = pair
+    for node, words in (a, ("car", "auto")), (b, ("auto", "car")):
+        node.ask("FT.CREATE", "books", "SCHEMA", "title", "TEXT")
+        node.ask("FT.SYNUPDATE", "books", "cars", *words)
+        node.ask("TS.CREATE", "series")
+    assert shoal("compare", a.address, b.address).status == 0
+    a.ask(*change.split())
+    for source in a.address, f"redis://{a.address}/0":
+        done = shoal("compare", source, b.address)
+        assert (done.status, f"[ERR] {error}" in done.lines) == (1, True)
