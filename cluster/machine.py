@@ -66,7 +66,7 @@ from shoal.cluster.health import (
 from shoal.cluster.layout import desired_states, discovery, join, readiness, rejoin
 from shoal.cluster.layout.planning.steps import LayoutPlan
 from shoal.cluster.machine_context import MachineContext
-from shoal.cluster.membership import crash_loops, failure_detection, hostnames, links, pings, publishing
+from shoal.cluster.membership import crash_loop, failure_detection, hostnames, links, pings, publishing
 from shoal.cluster.sentinel import requested_failover
 from shoal.cluster.settings import DEFAULT_PRIORITY, ClusterSettings, Dataset
 from shoal.cluster.slot_owners import (
@@ -158,7 +158,7 @@ class ClusterMachine:
 
     @property
     def crash_looping_nodes(self) -> list[str]:
-        return crash_loops.crash_looping_nodes(self._context)
+        return crash_loop.crash_looping_nodes(self._context)
 
     @property
     def has_shard_data(self) -> bool:

@@ -8,9 +8,9 @@ The rule:
 - A primary moves its shard's record to the position of each snapshot. The voters pass that on to a replica
   that was cut off, ahead of the failure reports that it needs.
 - A replica takes over early only once its own files cover the record. If they do not, it saves first.
-- A primary that is cut off can tell nobody. So its permission to replace it early is a *lease*, which lasts a
-  node timeout from each ping that it has answered. It reports a save as complete only once its replicas or
-  enough voters have the record, or the leases have expired.
+- A primary that is cut off can tell nobody. So its permission to replace it early is a *failover lease*,
+  which lasts a node timeout from each ping that it has answered. It reports a save as complete only once its
+  replicas or enough voters have the record, or the leases have expired.
 Why it ends: both nodes wait for at most a node timeout.
 
 Durable mode needs none of this, because its terms know who has each acknowledged write.

@@ -32,6 +32,7 @@ MAY_READ_REPORTS = {
     "server/commands/monitoring/info_persistence.py": "INFO",
     "server/commands/persistence.py": "BGSAVE CANCEL",
     "server/obligations.py": "whether the AOF can still be completed",
+    "server/persistence/rdb_state.py": "INFO, for a full sync that is being saved",
     "server/replication/full_sync_receiver.py": "its own job",
     "server/server.py": "whether the node may become idle",
     "runtime/disk/aof_appender.py": "no-appendfsync-on-rewrite",

@@ -116,7 +116,7 @@ class RdbSaver:
         if hint := data_hint(self.server.keyspace):
             self.log.notice(hint)
 
-    async def run(self, save: SnapshotFile, waiting: Session | None) -> bool:
+    async def run(self, save: SnapshotFile, waiting: Session | None, *, is_last: bool = False) -> bool:
         """Write the snapshot and reply to `waiting`. Returns False if it failed or was aborted."""
         reply: Reply = CommandError(GIVEN_UP)
         try:
@@ -129,7 +129,8 @@ class RdbSaver:
                 await self.disk.sync_directory_in_background(self.target.parent)
             if self._running is save:
                 self._record_file(self.target, self._ancestry_at_start)
-                await self._await_announcement(save)
+                if not is_last:  # a shutdown has its own wait for the replicas
+                    await self._await_announcement(save)
             if self._running is save:
                 reply = OK
                 self._end()
@@ -147,13 +148,12 @@ class RdbSaver:
         return reply is OK
 
     async def _await_announcement(self, save: SnapshotFile) -> None:
-        """Wait until a fast failover would keep the writes of this snapshot. A shutdown has its own waits."""
+        """Wait until a fast failover would keep the writes of this snapshot."""
         cluster = self.server.cluster
         system = self.disk.system
         pause_seconds = FIRST_POLL_SECONDS
         while cluster is not None and self._running is save:
-            is_last = self.server.arbiter.is_running(DatasetJob.FINAL_SAVE)
-            if is_last or cluster.machine.is_snapshot_known(self._taken_ms, system.steady_ms()):
+            if cluster.machine.is_snapshot_known(self._taken_ms, system.steady_ms()):
                 return
             await system.sleep(pause_seconds)
             pause_seconds = min(2 * pause_seconds, LAST_POLL_SECONDS)

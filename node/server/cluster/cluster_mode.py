@@ -89,6 +89,7 @@ from shoal.node.server.persistence.aof_state import AofState
 from shoal.node.server.persistence.rdb_state import save_soon
 from shoal.node.server.replication import open_slot_encoding
 from shoal.node.server.replication.replication import Replication
+from shoal.node.server.state.arbiter import DatasetJob
 from shoal.node.server.state.context import ServerContext
 from shoal.node.server.state.effects import ServerEffect
 from shoal.node.server.writes.propagation import Propagation
@@ -430,8 +431,8 @@ class ClusterMode:
                 if (link := self._replication.primary_link) is not None and link.opened_ms is not None:
                     link.drop("reconnecting to rule out a restart of the primary")
             case SaveSnapshot():
-                # A replica asks again if the running save proves too old.
-                if self._context.gates.is_primary or not self._context.arbiter.is_saving:
+                may_start = self._context.arbiter.may_start(DatasetJob.SCHEDULED_SAVE)
+                if may_start or self._context.gates.is_primary:  # a replica asks again after the running save
                     save_soon(self._context)
             case ReplicaLockedOut(node):
                 self._obligations.locked_out.add(node)

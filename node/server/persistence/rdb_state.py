@@ -111,9 +111,7 @@ def save_soon(context: ServerContext) -> None:
     """Have a node with only snapshots begin one in this turn, or else at the first tick that allows it."""
     if not has_only_snapshots(context):
         return
-    arbiter = context.arbiter
-    job = DatasetJob.SCHEDULED_SAVE
-    arbiter.schedule(job)
+    context.arbiter.schedule(DatasetJob.SCHEDULED_SAVE)
     # After a failure, the tick paces the attempts.
-    if context.gates.last_save_ok and not (context.disk_watch.is_hung or arbiter.is_starting(job)):
-        arbiter.ask(Request(job))
+    if context.gates.last_save_ok and not context.disk_watch.is_hung:
+        context.arbiter.ask(Request(DatasetJob.SCHEDULED_SAVE))
