@@ -8,7 +8,7 @@
 - value_comparison.py, conflicts.py: keys that exist on both nodes.
 - hidden_keys.py: the keys that Redis does not list outside its own slots.
 - sharded_databases.py: the slots that must not move, because of Valkey's databases above 0.
-- capacity.py: whether slots will fit on their target.
+- capacity.py, evictions.py: whether slots will fit on their target, and what their move has evicted.
 - replica_check.py: whether a target's replicas are in sync, before it gets keys with MIGRATE.
 - other_tools.py: concurrent moves by other tools.
 - slot_transactions.py: several SETSLOT commands at once.

@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
-from contextlib import suppress
+from collections.abc import Sequence
 from typing import NamedTuple
 
 from shoal.cli.console.output import Printer, refuse_unless_forced
 from shoal.cli.console.wording import count
-from shoal.cli.errors import CliError, ReplyError, UnavailableError
+from shoal.cli.errors import CliError, ReplyError
 from shoal.cli.network.client import Client
 from shoal.cli.topology.discovery import Cluster, expect_text, read_info
 from shoal.cli.topology.info_fields import needed_replicas, parse_info
@@ -91,18 +90,6 @@ async def _find_shortages(cluster: Cluster, moves: Sequence[Move]) -> list[str]:
             address = cluster.view.find(target).address
             shortages.append(f"The slots will not fit on {address}: {_explain(memory, added)}")
     return shortages
-
-
-async def read_evictions(cluster: Cluster, node_ids: Collection[str]) -> dict[str, int]:
-    """Return how many keys each of these nodes has evicted so far. One that does not tell is left out."""
-    evictions = {}
-    for node in cluster.view.nodes:
-        if node.id in node_ids:
-            with suppress(UnavailableError):
-                evicted = (await read_info(cluster.connection(node.id), "stats")).get("evicted_keys", "")
-                if evicted.isdecimal():
-                    evictions[node.id] = int(evicted)
-    return evictions
 
 
 async def read_memory(node: Client) -> Memory:

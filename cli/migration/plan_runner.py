@@ -12,7 +12,7 @@ from shoal.cli.console.output import Json, Printer
 from shoal.cli.console.terminal import print_stderr
 from shoal.cli.console.wording import count
 from shoal.cli.errors import ReplyError, UnavailableError
-from shoal.cli.migration.capacity import read_evictions
+from shoal.cli.migration.evictions import read_baseline
 from shoal.cli.migration.key_mover import MigrateOptions
 from shoal.cli.migration.progress import progress_for
 from shoal.cli.migration.slot_mover import SlotMover
@@ -43,7 +43,7 @@ async def move_slots(
     cluster: Cluster, moves: Sequence[Move], printer: Printer, options: MigrateOptions, *, force: bool = False
 ) -> dict[str, Json]:
     """Run all moves, print a summary, and return the fields for `--json`. `force` accepts evictions."""
-    evicted_before = await read_evictions(cluster, {move.target for move in moves})
+    baseline = await read_baseline(cluster, moves)
     started = time.monotonic()
     runner = PlanRunner(cluster, printer, options)
     await runner.execute(moves)
@@ -53,11 +53,11 @@ async def move_slots(
     lost = runner.taken_by_others(moves)
     if lost:
         _report_taken(cluster.view, lost, printer)
-    for target, total in (await read_evictions(cluster, evicted_before)).items():
-        if (evicted := total - evicted_before[target]) > 0:
-            address = cluster.view.find(target).address
-            printer.loss(f"{address} evicted {count(evicted, 'key')} meanwhile.", is_accepted=force)
     keys = await runner.count_moved_keys(moves)
+    receivers = () if keys == 0 else {move.target for move in moves}
+    for node_id, evicted in (await baseline.evicted_since(cluster, receivers)).items():
+        address = cluster.view.find(node_id).address
+        printer.loss(f"{address} evicted {count(evicted, 'key')} meanwhile.", is_accepted=force)
     with_keys = "" if keys is None else f" with {count(keys, 'key')}"
     printer.result(f"Moved {count(runner.slots_moved, 'slot')}{with_keys} in {seconds:.1f} s.")
     return {
