@@ -92,6 +92,7 @@ def document(*, ok: bool, warning: str = "") -> str:
         (0, "[WARNING] This backup lacks 5461 slots.\n[OK] Restored 1 key."),
         (0, "[WARNING] The slots will not fit on a:1: It will evict keys to make room."),
         (0, "[WARNING] Killed 1 node that neither stopped within 10 s nor saved data."),
+        (0, "[WARNING] Ignoring appendonly.aof, which is not a snapshot of this backup."),
         (0, "[ERR] Anything."),
         (0, document(ok=True, warning="No users were copied, because a:1 refuses ACL LIST.")),
         (0, document(ok=False)),

@@ -12,7 +12,7 @@ from collections.abc import Sequence
 LOSS = re.compile(
     r"\b(lost|loss of (writes|keys|data)|missing|have missed|lacks?|left out|leaving out|(not|were) copied"
     r"|incomplete|stale|outdated|brings? back|revived|undone|evicted|will evict|will not fit|killed"
-    r"|own moment)\b",
+    r"|own moment|ignoring|skipped|skipping|dropped|were not restored)\b",
     re.IGNORECASE,
 )
 _DATA = re.compile(
