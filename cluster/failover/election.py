@@ -83,6 +83,8 @@ def advance(context: FailoverContext) -> None:
         if _have_voters_changed(context):
             election.votes.clear()
             _request_votes(context, primary, is_manual or is_primary_stale)
+        elif saved_writes.must_save_first(context, primary):
+            context.emit(SaveSnapshot())
         else:
             _win(context, primary, epoch)
     elif _should_ask_again(context, primary, is_manual):
@@ -471,7 +473,7 @@ def replace_primary(context: FailoverContext, primary: Node, *, may_undo: bool =
     slots = primary.slot_bits
     replica_progress.note_predecessor(context, primary)
     has_all_writes = _has_all_writes(context)
-    must_save = saved_writes.are_files_behind(context, primary)
+    must_save = saved_writes.must_save_as_successor(context, primary)
     own_role.become_primary(context, has_all_writes=has_all_writes, may_undo=may_undo)
     if must_save:
         context.emit(SaveSnapshot())  # after a crash, our files would replace the primary's

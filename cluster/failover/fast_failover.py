@@ -14,7 +14,7 @@ The rule:
 - With `cluster-fast-failover auto`, a primary is suspected early only if its last header has allowed that.
   It does not with an AOF, which may have writes that no replica has, except in durable mode. Nor does it when
   it stops cleanly: a restart must not move the role, and with it the vote, to another machine.
-- A snapshot brings writes back too, so the replica's own files must have all of it (see saved_writes.py).
+- A snapshot brings writes back too, so the replica must know of it, and save as much (see saved_writes.py).
 - A proxy can refuse for a node that runs on. That node has lost its links too, and stops serving (see
   cluster_state.py).
 Why it ends: the node timeout runs all the while, and then the rules of failure_detection.py apply.
@@ -26,7 +26,7 @@ no early reports. Their headers allow nothing, so with `auto` they get the whole
 from __future__ import annotations
 
 from shoal.cluster.bus.messages import MessageType
-from shoal.cluster.effects import Level, SaveSnapshot
+from shoal.cluster.effects import Level
 from shoal.cluster.failover import election, saved_writes
 from shoal.cluster.failover.context import FailoverContext
 from shoal.cluster.health import records
@@ -61,7 +61,7 @@ def advance(context: FailoverContext) -> None:
         if node.connection.is_refused and _has_exited(context, node):
             suspect_if_exited(context, node)
             is_suspected_early = node.failure.is_in_restart_grace and node.pfail
-            if is_suspected_early and (node.is_replica or _is_ready_to_replace(context, node)):
+            if is_suspected_early and (node.is_replica or _can_replace(context, node)):
                 failure_detection.fail_if_quorum(context, node)
         elif node.failure.is_in_restart_grace and not _may_skip_timeout(context, node):
             failure_detection.mark_recovered(context, node)  # it was suspected while we took it for a replica
@@ -94,21 +94,12 @@ def _may_skip_timeout(context: Context, node: Node) -> bool:
     return context.settings.fast_failover == "yes"
 
 
-def _is_ready_to_replace(context: FailoverContext, primary: Node) -> bool:
-    """Whether to take over now. If only our files are in the way, this asks for a snapshot.
-
-    Otherwise the primary gets its chance to restart with what we lack.
-    """
-    if not (_has_all_known_writes(context, primary) and context.may_take_over_early):
+def _can_replace(context: FailoverContext, primary: Node) -> bool:
+    """Whether to take over now. If we may lack writes, the primary gets its chance to restart with them."""
+    if not _has_all_known_writes(context, primary) or saved_writes.may_have_missed_snapshot(context, primary):
         return False
-    if not election.can_start(context):
+    if not (context.may_take_over_early and election.can_start(context)):
         return False
-    if context.settings.fast_failover == "auto":
-        if saved_writes.may_have_missed_snapshot(context, primary):
-            return False
-        if saved_writes.are_files_behind(context, primary):
-            context.emit(SaveSnapshot())
-            return False
     refused_ms = primary.connection.refused_ms
     has_waited = refused_ms is not None and context.now_ms >= refused_ms + SIBLING_WAIT_MS
     return election.knows_final_offsets(context) or has_waited

@@ -7,7 +7,8 @@ successor that has lost them.
 The rule:
 - A primary moves its shard's record to the position of each snapshot. The voters pass that on to a replica
   that was cut off, ahead of the failure reports that it needs.
-- A replica takes over early only once its own files cover the record. If they do not, it saves first.
+- An early winner whose own files do not cover the record holds its votes until it has saved. If the primary
+  restarts meanwhile, it takes over at once, because a full sync would cost it all newer writes.
 - A primary that is cut off can tell nobody. So its permission to replace it early is a *failover lease*,
   which lasts a node timeout from each ping that it has answered. It reports a save as complete only once its
   replicas or enough voters have the record, or the leases have expired.
@@ -51,10 +52,13 @@ def is_snapshot_known(context: Context, taken_ms: int, now_ms: int) -> bool:
         return True
 
     def may_have_missed_it(node: Node) -> bool:
-        is_gone = node.is_failing or node.connection.is_refused
-        return not (node.is_myself or is_gone) and node.contact.answered_ping_ms < taken_ms
+        return not node.is_myself and node.contact.answered_ping_ms < taken_ms
 
-    has_uninformed_replica = any(map(may_have_missed_it, context.myself.replicas))
+    # A replica that has timed out or exited has no lease. Such a voter may still vote.
+    holders = [
+        node for node in context.myself.replicas if not (node.is_failing or node.connection.is_refused)
+    ]
+    has_uninformed_replica = any(map(may_have_missed_it, holders))
     return not (has_uninformed_replica and context.view.is_majority_where(may_have_missed_it))
 
 
@@ -66,10 +70,23 @@ def may_have_missed_snapshot(context: Context, primary: Node) -> bool:
     exit_ms = primary.connection.refused_ms
     assert exit_ms is not None, "it has exited"
     is_expired = exit_ms >= primary.contact.answered_ping_ms + context.settings.node_timeout_ms
-    return is_expired and not context.is_durable
+    return is_expired and context.settings.fast_failover == "auto" and not context.is_durable
 
 
-def are_files_behind(context: Context, primary: Node) -> bool:
+def must_save_first(context: Context, primary: Node) -> bool:
+    """Whether a replica that has won before the node timeout must save before it takes over."""
+    is_down = not (primary.connected or primary.connection.inbound_link in context.view.links)
+    is_early = primary.failure.is_in_restart_grace and is_down and not context.manual.active
+    return is_early and context.settings.fast_failover == "auto" and _are_files_behind(context, primary)
+
+
+def must_save_as_successor(context: Context, primary: Node) -> bool:
+    """Whether a successor must save at once. A primary that hands over may be about to save all and stop."""
+    is_handover = context.manual.active and not (context.is_durable or context.has_current_files)
+    return is_handover or _are_files_behind(context, primary)
+
+
+def _are_files_behind(context: Context, primary: Node) -> bool:
     """Whether a restart could cost this replica writes that its primary has in a snapshot."""
     if context.is_durable or primary.is_volatile or context.has_current_files:
         return False

@@ -233,12 +233,20 @@ def test_a_replica_that_is_not_ready_waits_for_the_node_timeout(obstacle: str) -
     assert stage.view.nodes[A].fail
 
 
-def test_a_replica_with_old_files_saves_before_it_takes_over() -> None:
+@pytest.mark.parametrize("end", ["saved", "primary restarts", "node timeout"])
+def test_a_winner_with_old_files_holds_its_votes_while_it_saves(end: str) -> None:
     stage = replica()
     lose_primary(stage, has_current_files=False)
-    assert stage.emitted(fx.SaveSnapshot) and not stage.view.nodes[A].fail
-    stage.step(progress(OFFSET, START_MS))
-    assert stage.sent(FailoverAuthRequest)
+    stage.votes(B, epoch=6)
+    stage.votes(C, epoch=6)
+    assert stage.emitted(fx.SaveSnapshot) and stage.view.myself.is_replica
+    if end == "saved":
+        stage.step(progress(OFFSET, START_MS))
+    elif end == "primary restarts":
+        stage.receive(A, stage.ping(A), inbound=True)
+    else:
+        stage.wait(TIMEOUT_MS)
+    assert stage.view.myself.is_primary
 
 
 @pytest.mark.parametrize("suspended_ms", [TIMEOUT_MS - 1000, TIMEOUT_MS])

@@ -60,6 +60,38 @@ def test_a_replica_that_cannot_save_gives_its_primary_the_node_timeout():
     assert cluster.ask(replica, "GET", KEY) == "new"
 
 
+def slow_down_saves(cluster, primary, *replicas):
+    cluster.ask_all(primary, [("SET", f"{KEY}{number}", "filler") for number in range(20)])
+    for replica in replicas:
+        cluster.ask(replica, "CONFIG", "SET", "rdb-key-save-delay", 150_000)
+
+
+@pytest.mark.parametrize("down_ms", [300, 2500])
+def test_a_primary_that_restarts_while_its_replica_saves_is_still_replaced(down_ms):
+    cluster, primary, replica = start()
+    slow_down_saves(cluster, primary, replica)
+    cluster.ask(primary, "SAVE")
+    write(cluster, primary, "unsaved")
+    primary.kill()
+    cluster.run(down_ms)
+    assert not replica.server.is_primary
+    assert value_after_start(cluster, primary) == "unsaved"
+
+
+@pytest.mark.parametrize("saved", [1, 2])
+def test_a_replica_with_old_files_does_not_win_by_the_files_of_its_sibling(saved):
+    cluster = Cluster(0, (2, 0, 0), cluster_node_timeout=TIMEOUT_MS, **SNAPSHOTS)
+    shard = cluster.shards[0]
+    slow_down_saves(cluster, shard[0], shard[3 - saved])
+    assert cluster.ask_all(shard[0], [("SET", KEY, "new"), ("WAIT", 2, 0), ("SAVE",)]) == ["OK", 2, "OK"]
+    cluster.ask(shard[saved], "SAVE")
+    shard[0].kill()
+    cluster.run(1000)
+    for replica in shard[1:]:
+        replica.kill()
+    assert value_after_start(cluster, *shard) == "new"
+
+
 def test_a_replica_that_is_killed_after_a_clean_stop_loses_nothing():
     cluster, primary, replica = start()
     write(cluster, primary, "new")
@@ -69,16 +101,29 @@ def test_a_replica_that_is_killed_after_a_clean_stop_loses_nothing():
     assert value_after_start(cluster, replica, primary) == "new"
 
 
-def test_the_successor_of_a_manual_failover_saves_what_its_primary_had_saved():
+def test_the_successor_of_a_handover_saves_what_its_primary_saves_at_its_stop():
     cluster, primary, replica = start()
     write(cluster, primary, "new")
-    cluster.ask(primary, "SAVE")
-    cluster.ask(replica, "CLUSTER", "FAILOVER")
+    cluster.connect(primary).send(("SHUTDOWN", "FAILOVER"))
     cluster.run(1000)
-    assert replica.server.is_primary
+    assert cluster.ask(replica, "SET", f"{KEY}:later", "unsaved") == "OK" and not primary.is_alive
     replica.kill()
-    primary.kill()
     assert value_after_start(cluster, replica, primary) == "new"
+
+
+def test_a_voter_that_has_timed_out_does_not_count_as_informed_of_a_save():
+    cluster, primary, replica = start()
+    first, second = cluster.nodes[2:]
+    cluster.network.cut([primary.host], [first.host])
+    cluster.run(2 * TIMEOUT_MS)
+    cluster.network.cut([primary.host], [replica.host, second.host])
+    client = cluster.connect(primary)
+    client.send(("SET", KEY, "new"), ("SAVE",))
+    saves = primary.server.rdb.saves
+    cluster.run(1000)
+    assert primary.server.rdb.saves == saves
+    cluster.run(TIMEOUT_MS)
+    assert primary.server.rdb.saves == saves + 1
 
 
 def test_a_snapshot_that_was_saved_in_a_partition_survives_a_crash():
