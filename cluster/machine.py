@@ -305,6 +305,11 @@ class ClusterMachine:
         return leader.holds_writes(self._context)
 
     @property
+    def opening_since_ms(self) -> int | None:
+        """Since when this primary has been trying to open its shard's record, if it is."""
+        return self._context.tenure.requested_ms if leader.is_opening(self._context) else None
+
+    @property
     def awaited_voters(self) -> list[Node]:
         """The voters for which a held write has been waiting."""
         return leader.awaited_voters(self._context)

@@ -137,14 +137,19 @@ def _is_inheritable(context: Context, record: ShardRecord) -> bool:
 def request_writes(context: Context) -> None:
     """Start to open the record, because a command may write."""
     if context.tenure.stage is Stage.CLOSED:
-        context.tenure.stage = Stage.OPENING
+        _set_opening(context)
 
 
 def leave_durable_mode(context: Context) -> None:
     """Have the open record confirmed. Durable mode did not wait for that, so it may be closed elsewhere."""
     if context.tenure.stage is Stage.OPEN and leads(context):
-        context.tenure.stage = Stage.OPENING
+        _set_opening(context)
         context.changed()  # the server then holds the writes
+
+
+def _set_opening(context: Context) -> None:
+    context.tenure.stage = Stage.OPENING
+    context.tenure.requested_ms = context.now_ms
 
 
 def receive_confirmation(context: Context, voter: Node, received: Records) -> None:

@@ -73,6 +73,8 @@ class Tenure:
     """The position for the record. While that is open, it may be of any age."""
     start_offset: int | None = None
     """The dataset's offset when the tenure took its first position."""
+    requested_ms: int = 0
+    """When the stage last became OPENING."""
     published_ms: int = 0
     confirmed_by: set[str] = field(default_factory=set)
     """The IDs of the voters that have saved our latest version."""

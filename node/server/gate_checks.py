@@ -15,7 +15,7 @@ from shoal.cluster.slots import SLOT_COUNT, key_slot
 from shoal.node.commands.options import parse_cursor
 from shoal.node.commands.spec import Flag
 from shoal.node.resp.parser import Arguments
-from shoal.node.resp.replies import CommandError, Reply
+from shoal.node.resp.replies import CommandError
 from shoal.node.server.clients.access import AccessControl
 from shoal.node.server.clients.blocked_clients import BlockedClients
 from shoal.node.server.clients.covered_slots import covered_slots
@@ -369,7 +369,12 @@ class GateChecks:
         queued = [] if session.transaction is None else [each for each, _ in session.transaction.kinds]
         if not self._gates.cluster_ok and admit_unrecorded(self._context, (entry, *queued)):
             return False
-        deadline_ms = session.steady_ms + self._context.config.cluster_node_timeout
+        assert self._context.cluster is not None
+        # While the cluster serves, all writes share one deadline, or a pipeline would wait for each in turn.
+        since_ms = self._context.cluster.opening_since_ms if self._gates.cluster_ok else None
+        deadline_ms = (since_ms or session.steady_ms) + self._context.config.cluster_node_timeout
+        if session.steady_ms >= deadline_ms:
+            raise _give_up(session)
         self._blocked.block(
             session, Blocked(BlockReason.PAUSE, deadline_ms, argv, partial(_give_up, session))
         )
@@ -405,7 +410,7 @@ def _is_queued(session: Session, entry: CommandEntry) -> bool:
     return session.transaction is not None and entry.spec.name not in RUN_INSIDE_MULTI
 
 
-def _give_up(session: Session) -> Reply:
+def _give_up(session: Session) -> CommandError:
     """Return the refusal of a held write, and discard its transaction."""
     if session.transaction is not None:
         session.end_transaction()

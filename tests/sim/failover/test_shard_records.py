@@ -296,7 +296,8 @@ def test_a_first_write_that_no_voter_can_record_is_refused_after_a_node_timeout(
     for node in voters:
         node.nodes_conf.error = OSError(28, "No space left on device")
     began_ms = cluster.scheduler.now
-    assert str(*cluster.ask_all(primary, [("SET", KEY, "new")])).startswith("CLUSTERDOWN")
+    replies = cluster.ask_all(primary, [("SET", KEY, "new")] * 20)
+    assert all(str(reply).startswith("CLUSTERDOWN") for reply in replies)
     assert cluster.scheduler.now - began_ms < 2 * NODE_TIMEOUT_MS
     assert cluster.ask(primary, "GET", KEY) == "old"
 
