@@ -147,12 +147,16 @@ async def _stop(
 async def _hand_over(address: Address, credentials: Credentials) -> None:
     """Have a primary promote a replica and exit, because a plain stop leaves its shard down.
 
+    It keeps the options that the node has for SIGTERM.
     Success closes the connection. After any other outcome, the signal that follows stops the node.
     """
     with suppress(CliError):
         async with connected(address, credentials) as link:
-            if (await read_node(link)).entry.ranges:
-                await link.call("SHUTDOWN", "FAILOVER")
+            is_leader = bool((await read_node(link)).entry.ranges)
+            match await link.call("CONFIG", "GET", "shutdown-on-sigterm"):
+                case [_, bytes() as configured] if is_leader:
+                    options = {*configured.split(), b"failover"} - {b"default"}
+                    await link.call("SHUTDOWN", *sorted(options))
 
 
 async def _set_paused(process: ProcessIdentity, address: Address, *, is_paused: bool) -> None:

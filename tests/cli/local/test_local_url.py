@@ -130,8 +130,16 @@ def test_a_primary_hands_over_before_it_is_stopped_or_restarted(local):
     assert call(url, "SET", "key", "value")
     assert local.address(1) in succeeds("restart", url)
     assert local.address(3) in succeeds("stop", url)
-    assert call(url, "GET", "key") == b"value"
+    assert call(url, "GET", "key") == "value"
     assert local.address(1) in succeeds("stop", url)
+
+
+def test_a_handover_keeps_the_options_for_sigterm(local):
+    directives = ("--save", "", "--shutdown-on-sigterm", "save")
+    local.succeeds("up", "--detach", "--primaries", 1, "--replicas", 0, "--", *directives)
+    local.ask("SET", "key", "value")
+    assert local.on_node("restart").status == 0
+    assert local.ask("GET", "key") == "value"
 
 
 def test_the_host_of_a_url_must_be_that_of_the_cluster(local):
