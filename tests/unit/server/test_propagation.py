@@ -9,6 +9,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from shoal.node.replication.stream import GETACK
 from shoal.node.resp.writer import encode_command, encode_commands
 from shoal.node.server.persistence.aof_state import AofMode
 from tests.unit.server.client import World
@@ -72,7 +73,8 @@ def test_the_reported_offset_includes_all_earlier_writes(asks: str) -> None:
     history.keep_backlog(1 << 20)
     world.server.receive(client.session, encode_line("SET a v") + encode_line("SET b v") + encode_line(asks))
     size = sum(len(encode_line(line)) for line in ("SELECT 0", "SET a v", "SET b v"))
-    assert history.offset == client.session.write_offset == size
+    assert client.session.write_offset == size
+    assert history.offset == size + len(GETACK) * asks.startswith("WAIT")
     answer = b"".join(client.session.out)
     assert asks.startswith("WAIT") or b"%d" % size in answer.replace(b"\r\n", b" ")
 

@@ -132,7 +132,7 @@ def test_a_replica_takes_over_only_after_saving(tmp_path: Path, is_takeover: boo
     node = NodeOnStage(tmp_path, stage)
     server = node.server
     server.gates.is_primary = False
-    stage.step(ev.ReplicationProgress(100, True, stage.now_ms))
+    stage.step(ev.ReplicationProgress(100, True, stage.now_ms, has_current_files=True))
     assert [m for m in node.perform(stage.fails(A, by=B)) if isinstance(m, FailoverAuthRequest)]
     stage.votes(B, epoch=6)
     won = stage.step(ev.Failover(ev.FailoverMode.TAKEOVER)) if is_takeover else stage.votes(C, epoch=6)
