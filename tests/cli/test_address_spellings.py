@@ -90,7 +90,7 @@ def test_an_unclear_address_is_refused(line):
         ("dash", "dashboard"),
         ("migrate", "reshard"),
         ("move", "reshard"),
-        ("create --force", "--yes"),
+        ("create 7000 --force", "--yes"),
         ("info --rest", None),
         ("xyz", None),
         ("info --prot 1", "--port"),
