@@ -155,7 +155,7 @@ def keep_shard_id_after_a_reset(patch: MonkeyPatch) -> None:
     patch.setattr(admin, "_reset", reset)
 
 
-@bug("wipes its replica", fault="kill", appendonly=False, cluster_fast_failover="no")
+@bug("wipes its replica", fault="kill", appendonly=False, cluster_fast_failover="no", first_seed=29)
 def serve_after_an_empty_restart(patch: MonkeyPatch) -> None:
     patch.setattr(empty_restart, "feign_failure_if_empty", _do_nothing)
 
@@ -163,7 +163,7 @@ def serve_after_an_empty_restart(patch: MonkeyPatch) -> None:
 # Fast failover
 
 
-@bug("has not waited for", fault="kill", appendonly=True, cluster_fast_failover="auto")
+@bug("has not waited for", fault="kill", appendonly=True, cluster_fast_failover="auto", first_seed=8)
 def replace_a_primary_with_an_aof_early(patch: MonkeyPatch) -> None:
     patch.setattr(ClusterSettings, "allows_early_replacement", True)
 
@@ -236,7 +236,7 @@ def delete_foreign_keys_at_start(patch: MonkeyPatch) -> None:
     patch.setattr(ownership, "reconcile_with_dataset", delete_keys)
 
 
-@bug("lost:", fault="pause", operation="reshard_by_key", first_seed=29)
+@bug("lost:", fault="pause", operation="reshard_by_key", first_seed=4)
 def let_concurrent_reshards_race(patch: MonkeyPatch) -> None:
     """The greater epoch always wins a slot, and the loser deletes its keys."""
 
@@ -281,7 +281,7 @@ def migrate_writes_twice(patch: MonkeyPatch) -> None:
 # Persistence
 
 
-@bug("without a saved write", fault="torn_turn", appendfsync="always")
+@bug("without a saved write", fault="torn_turn", appendfsync="always", first_seed=16)
 def reply_before_the_write_is_logged(patch: MonkeyPatch) -> None:
     genuine = Reactor.finish_turn
 
@@ -298,7 +298,7 @@ def skip_the_fsync_of_the_aof(patch: MonkeyPatch) -> None:
     patch.setattr(AofAppender, "sync", _do_nothing)
 
 
-@bug("without a saved write", fault="shutdown", appendonly=False)
+@bug("without a saved write", fault="shutdown", appendonly=False, first_seed=4)
 def skip_the_final_snapshot(patch: MonkeyPatch) -> None:
     patch.setattr(drain, "should_save", lambda server, request: False)
 
@@ -311,7 +311,7 @@ def count_replicas_that_have_not_acknowledged(patch: MonkeyPatch) -> None:
     patch.setattr(ReplicationStream, "count_acknowledged", lambda stream, offset: len(stream.attached))
 
 
-@bug("but other data|lost:|WAIT counted", operation="fail_over", first_seed=18)
+@bug("but other data|lost:|WAIT counted", operation="fail_over", first_seed=3)
 def continue_a_history_that_has_diverged(patch: MonkeyPatch) -> None:
     genuine = History.continues
     patch.setattr(
@@ -327,12 +327,18 @@ def reply_before_a_replica_has_the_write(patch: MonkeyPatch) -> None:
     patch.setattr(HeldReplies, "hold", _do_nothing)
 
 
-@bug("lost:|wipes its replica", fault="power_failure", cluster_durable_replicas=1)
+@bug("lost:|wipes its replica", fault="power_failure", cluster_durable_replicas=1, first_seed=13)
 def lead_a_shard_without_a_quorum(patch: MonkeyPatch) -> None:
     patch.setattr(takeover_quorum, "is_reached", lambda context, state, others: True)
 
 
-@bug("restarted as complete", fault="power_failure", cluster_durable_replicas=1, appendfsync="everysec")
+@bug(
+    "restarted as complete",
+    fault="power_failure",
+    cluster_durable_replicas=1,
+    appendfsync="everysec",
+    first_seed=22,
+)
 def trust_an_aof_without_fsync(patch: MonkeyPatch) -> None:
     patch.setattr(MarkerLog, "persistence", Persistence.AOF)
     patch.setattr(completeness, "REFRESH_MS", 60_000)
@@ -360,7 +366,7 @@ def drop_clients_while_a_replica_is_away(patch: MonkeyPatch) -> None:
     patch.setattr(gate_checks, "waits_for_outage", lambda *arguments, may_write: False)
 
 
-@bug("has vanished", fault="torn_turn", cluster_durable_replicas=1, at_least_once_pops=True)
+@bug("has vanished", fault="torn_turn", cluster_durable_replicas=1, at_least_once_pops=True, first_seed=19)
 def forget_abandoned_pops(patch: MonkeyPatch) -> None:
     patch.setattr(PopReturns, "_push", lambda returns, pop: True)
 
@@ -393,7 +399,7 @@ single_shard_bug = partial(
 )
 
 
-@single_shard_bug(story="blackout", appendonly=True)
+@single_shard_bug(story="blackout", appendonly=True, first_seed=18)
 def take_a_restarted_replica_for_too_old(patch: MonkeyPatch) -> None:
     status_of = copy_status.of
 
@@ -403,7 +409,7 @@ def take_a_restarted_replica_for_too_old(patch: MonkeyPatch) -> None:
     patch.setattr(copy_status, "of", too_old_after_a_restart)
 
 
-@single_shard_bug(story="late_majority")
+@single_shard_bug(story="late_majority", first_seed=21)
 def let_data_age_after_the_primary_has_died(patch: MonkeyPatch) -> None:
     status_of = copy_status.of
 
@@ -419,7 +425,7 @@ durable_crash_bug = partial(
 )
 
 
-@durable_crash_bug(needs=lambda options: max(options.replicas) == 2 and _skips_fsyncs(options))
+@durable_crash_bug(needs=lambda options: max(options.replicas) == 2 and _skips_fsyncs(options), first_seed=86)
 def distrust_an_aof_after_a_kill(patch: MonkeyPatch) -> None:
     patch.setattr(BootNote, "load", _do_nothing)
 
@@ -440,7 +446,7 @@ def stay_primary_with_a_broken_disk(patch: MonkeyPatch) -> None:
     patch.setattr(resignation, "advance", _do_nothing)
 
 
-@bug("has not rejoined", story="lost_folder", cluster_replicas_vote=True)
+@bug("has not rejoined", story="lost_folder", cluster_replicas_vote=True, first_seed=20)
 def invite_no_empty_node(patch: MonkeyPatch) -> None:
     patch.setattr(vacancies, "advance", _do_nothing)
 
@@ -453,7 +459,7 @@ def keep_no_copy_aside(patch: MonkeyPatch) -> None:
     patch.setattr(LastCopy, "holds_back", lambda *arguments: False)
 
 
-@bug("wiped the last copy|silently discards", story="old_snapshots")
+@bug("wiped the last copy|silently discards", story="old_snapshots", first_seed=4)
 def guess_the_shard_from_the_keys(patch: MonkeyPatch) -> None:
     patch.setattr(shard_data, "is_loaded", shard_data._has_keys_of)
 
@@ -468,7 +474,7 @@ def serve_in_a_minority_of_all_nodes(patch: MonkeyPatch) -> None:
     patch.setattr(cluster_state, "_reaches_majority", lambda view, lost: True)
 
 
-@small_cluster_bug("need not overlap")
+@small_cluster_bug("need not overlap", first_seed=6)
 def change_voters_in_one_step(patch: MonkeyPatch) -> None:
     patch.setattr(reconfiguration, "_next_groups", lambda voters, wanted: (wanted,))
 
@@ -496,7 +502,11 @@ def let_all_nodes_vote_in_a_large_cluster(patch: MonkeyPatch) -> None:
 
 
 @small_cluster_bug(
-    "two primaries confirm", fault="isolation", operation="fail_over", cluster_durable_replicas=1
+    "two primaries confirm",
+    fault="isolation",
+    operation="fail_over",
+    cluster_durable_replicas=1,
+    first_seed=83,
 )
 def confirm_without_a_replica(patch: MonkeyPatch) -> None:
     """The primary takes its own marker for an acknowledgment."""

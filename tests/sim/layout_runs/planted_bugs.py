@@ -51,7 +51,13 @@ def forget_before_the_sync(patch: MonkeyPatch) -> None:
     )
 
 
-@bug("too few copies", feature="layout durable", story="slow_replica", cluster_layout=Layout(1, 2))
+@bug(
+    "too few copies",
+    feature="layout durable",
+    story="slow_replica",
+    cluster_layout=Layout(1, 2),
+    first_seed=7,
+)
 def delete_a_copy_before_leaving(patch: MonkeyPatch) -> None:
     patch.setattr(detach, "is_detached", lambda *arguments: True)
 

@@ -19,17 +19,17 @@ from tests.sim.harness.bugs import bug
 layout_bug = partial(bug, feature="layout", cluster_layout=Layout(1, 2))
 
 
-@layout_bug("working replicas despite a spare", lasting_fault="broken_replication")
+@layout_bug("working replicas despite a spare", lasting_fault="broken_replication", first_seed=7)
 def count_a_replica_without_progress(patch: MonkeyPatch) -> None:
     patch.setattr(replica_progress, "_track_position", lambda *arguments: None)
 
 
-@layout_bug("working replicas despite a spare", lasting_fault="crash_loop")
+@layout_bug("working replicas despite a spare", lasting_fault="crash_loop", first_seed=7)
 def take_each_new_sync_for_progress(patch: MonkeyPatch) -> None:
     patch.setattr(replica_progress, "_track_connections", lambda *arguments: None)
 
 
-@layout_bug("was not served for", lasting_fault="hung_disk", appendfsync="always")
+@layout_bug("was not served for", lasting_fault="hung_disk", appendfsync="always", first_seed=17)
 def send_heartbeats_while_the_disk_blocks(patch: MonkeyPatch) -> None:
     patch.setattr(Heartbeat, "_count_blocked_interval", lambda heartbeat: None)
 
@@ -44,6 +44,7 @@ def overlook_a_hung_disk(patch: MonkeyPatch) -> None:
     feature="durable",
     lasting_fault="broken_replication",
     needs=lambda options: max(options.replicas) == 1,
+    first_seed=10,
 )
 def apply_no_backpressure(patch: MonkeyPatch) -> None:
     patch.setattr(durable_mode, "BACKPRESSURE_MS", inf)
@@ -54,6 +55,7 @@ def apply_no_backpressure(patch: MonkeyPatch) -> None:
     lasting_fault="full_disk",
     appendonly=True,
     needs=lambda options: options.replicas.count(0) > 1 and options.directives.get("appendfsync") != "always",
+    first_seed=33,
 )
 def check_only_the_slot_map(patch: MonkeyPatch) -> None:
     patch.setattr(check, "find_outages", lambda *arguments: [])

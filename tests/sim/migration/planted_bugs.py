@@ -88,7 +88,7 @@ def skip_the_fsync(patch: MonkeyPatch) -> None:
     patch.setattr(Journal, "confirm_data", Journal.wait_for_replicas)
 
 
-@handoff_bug("lost|stuck|duplicated", 5, "late-claim", TARGET, first_seed=26)
+@handoff_bug("lost|stuck|duplicated", 5, "late-claim", TARGET, first_seed=42)
 def drop_records_early(patch: MonkeyPatch) -> None:
     patch.setattr(handoffs, "_uninformed", lambda context, handoff: [])
 

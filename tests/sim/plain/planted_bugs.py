@@ -36,7 +36,7 @@ def resend_after_a_broken_link(patch: MonkeyPatch) -> None:
     patch.setattr(Upstream, "close", close)
 
 
-@bug("^abandoned", fault="kill", feature="plain")
+@bug("^abandoned", fault="kill", feature="plain", first_seed=4)
 def retry_for_a_client_that_has_gone(patch: MonkeyPatch) -> None:
     patch.setattr(ClientEof, "forbids_sending", False)
 
@@ -112,11 +112,11 @@ def keep_subscribers(patch: MonkeyPatch) -> None:
     patch.setattr(Subscriber, "_check_routes", lambda subscriber: None)
 
 
-@episode_bug("connections", "lost: the jobs")
+@episode_bug("connections", "lost: the jobs", first_seed=8)
 def close_links_in_order(patch: MonkeyPatch) -> None:
     patch.setattr(upstream_connector, "_reset_on_close", lambda sock, is_wanted: None)
 
 
-@episode_bug("connections", "lost: the jobs", first_seed=4)
+@episode_bug("connections", "lost: the jobs", first_seed=12)
 def take_input_on_a_link_as_a_receipt(patch: MonkeyPatch) -> None:
     patch.setattr(PopLog, "input_arrived", PopLog._acknowledge_sent)

@@ -27,12 +27,12 @@ def exit_without_a_snapshot(patch: MonkeyPatch) -> None:
     patch.setattr(drain, "should_save", lambda server, request: False)
 
 
-@planned_bug("^(lost write|undone)", "stop_primary", "stopped_replica", first_seed=1)
+@planned_bug("^(lost write|undone)", "stop_primary", "stopped_replica", first_seed=3)
 def elect_a_replica_behind_a_stopped_primary(patch: MonkeyPatch) -> None:
     patch.setattr(records, "compare", lambda context, record: Order.COVERS)
 
 
-@planned_bug("^undone", "restart_primary", "keys_in_flight")
+@planned_bug("^undone", "restart_primary", "keys_in_flight", first_seed=4)
 def stop_with_keys_in_flight(patch: MonkeyPatch) -> None:
     patch.setattr(Obligations, "owes_deletions", False)
 
@@ -53,11 +53,11 @@ def leave_slots_open(patch: MonkeyPatch) -> None:
 LOSS = "^(lost write|undone)|discards writes"
 
 
-@bug(LOSS, trial=lambda seed: StalledTrial(seed, ("start", "election")), first_seed=9)
+@bug(LOSS, trial=lambda seed: StalledTrial(seed, ("start", "election")), first_seed=1)
 def serve_while_a_slow_candidate_may_win(patch: MonkeyPatch) -> None:
     patch.setattr(records, "has_later_election", lambda view, primary: False)
 
 
-@bug(LOSS, trial=StalledTrial, first_seed=63)
+@bug(LOSS, trial=StalledTrial, first_seed=38)
 def resume_writes_at_the_deadline(patch: MonkeyPatch) -> None:
     patch.setattr(manual_failover, "_owes_reply", lambda context, node: False)

@@ -27,7 +27,7 @@ def drop_deletion_entries(patch: MonkeyPatch) -> None:
     patch.setattr(EntryTable, "encode", encode_present)
 
 
-@bug("revived", feature="shared small", fault="kill", first_seed=1)
+@bug("revived", feature="shared small", fault="kill", first_seed=2)
 def serve_before_catching_up(patch: MonkeyPatch) -> None:
     patch.setattr(Peers, "has_heard_majority", lambda peers: True)
     patch.setattr(Peers, "awaits_stragglers", lambda peers, version: False)
