@@ -31,6 +31,7 @@ from shoal.support.processes import ProcessIdentity
 
 Answer = TypeVar("Answer")
 
+_PORT_IS_TAKEN = "another server uses its port"
 _HEADER = ("node", "role", "slots", "state", "link", "offset")
 
 
@@ -106,7 +107,7 @@ async def _query(
     status = await _ask(address, process, credentials, read)
     if isinstance(status, NoStatus) or process.is_alive() or status.node.id == node_id:
         return status
-    return NoStatus("down", f"node {address} is not running, and another server uses its port")
+    return NoStatus("down", f"node {address} is not running, and {_PORT_IS_TAKEN}")
 
 
 async def run_status(directory: Path, credentials: Credentials, printer: Printer) -> int:
@@ -117,7 +118,8 @@ async def run_status(directory: Path, credentials: Credentials, printer: Printer
     if url := url_of(directory, cluster):
         printer.line(f"URL: {url}")
     reasons = printer.errors
-    if not (cluster.alive or cluster.standalone or run_folder()):
+    has_lost_port = any(_PORT_IS_TAKEN in reason for reason in reasons)
+    if not (cluster.alive or cluster.standalone or has_lost_port or run_folder()):
         reasons = ["The cluster is stopped. Start it with:", f"shoal up --dir {shlex.quote(str(directory))}"]
     for reason in reasons:
         printer.line(reason)

@@ -95,7 +95,7 @@ def test_two_nodes_are_warned_until_a_third_one_joins(nodes):
 
 
 @pytest.mark.processes
-def test_the_settings_that_up_prints_work_with_tls_and_a_password(tmp_path):
+def test_the_settings_that_status_prints_work_with_tls_and_a_password(tmp_path):
     for package in ("celery", "django_redis"):
         import_or_skip(package)
 
@@ -104,8 +104,9 @@ def test_the_settings_that_up_prints_work_with_tls_and_a_password(tmp_path):
         options = ("--single-shard", "--tls", "-a", "secret", "--detach", "--port", free_ports(3)[0])
         up = shoal_process("up", *place, *options)
         assert up.status == 0, up.err
-        labels = [line[:11].strip() for line in up.lines]
-        code = [line[11:] for line in up.lines[labels.index("redis-py") : labels.index("shoal cli")]]
+        lines = shoal_process("status", *place, "--clients", "-a", "secret").lines
+        labels = [line[:11].strip() for line in lines]
+        code = [line[11:] for line in lines[labels.index("redis-py") : labels.index("shoal cli")]]
         assert any(line.endswith(" -- --at-least-once-pops yes") for line in code)
         program = "\n".join(code).replace("...", "secret") + USE_THE_SETTINGS
         done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=False)
