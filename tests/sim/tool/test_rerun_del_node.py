@@ -9,7 +9,7 @@ import pytest
 
 from shoal.cli.errors import CliError
 from tests.sim.nodes.cluster import Cluster, tag_of
-from tests.sim.nodes.tool import run_tool
+from tests.sim.nodes.tool import ToolKilled, run_tool
 from tests.sim.tool.reruns import Invocation, check_converges, end_state
 
 
@@ -93,7 +93,8 @@ def test_a_second_run_leaves_the_node_alone_once_it_is_in_use_again():
     cluster = Cluster(0, (1,))
     replica = cluster.nodes[1]
     removal = Invocation(cluster, "del-node", [replica.id])
-    removal.kill_at(2)
+    with pytest.raises(ToolKilled):
+        removal.run(kill_after=lambda sent: b"RESET\r\n" in sent)
     cluster.run(100)
     cluster.ask(replica, "CLUSTER", "ADDSLOTS", 0)
     removal.run()
@@ -111,57 +112,65 @@ def test_a_finished_removal_cannot_be_repeated(is_running):
         removal.run()
 
 
-def remove_during_takeover(cluster, replica):
-    """Run `shoal del-node`, and promote the replica as soon as the tool tells a node to forget it."""
-    operator = cluster.connect(replica)
+def remove_after(event, build):
+    """Run `shoal del-node` on the first replica, with an event between the tool's checks and its FORGET.
 
-    def promote(sent):
-        if b"FORGET\r\n" in sent:
-            operator.send(("CLUSTER", "FAILOVER", "TAKEOVER"))
+    Returns the cluster and the tool's refusal.
+    """
+    twin, cluster, requests = build(), build(), []
+    run_tool(twin, "del-node", twin.shards[0][1].id, kill_after=requests.append)
+    last_check = next(index for index, sent in enumerate(requests) if b"FORGET\r\n" in sent)
+    request_numbers = count(1)
+
+    def intervene(sent):
+        if next(request_numbers) == last_check:
+            cluster.run(20)
+            event(cluster, *cluster.shards[0])
         return False
 
-    run_tool(cluster, "del-node", replica.id, kill_after=promote)
+    with pytest.raises(CliError, match="has just become a primary") as refusal:
+        run_tool(cluster, "del-node", cluster.shards[0][1].id, kill_after=intervene)
+    return cluster, str(refusal.value)
 
 
 @pytest.mark.parametrize("has_keys", [True, False])
 def test_a_replica_that_is_promoted_during_its_removal_is_not_reset_and_can_return(has_keys):
-    cluster = Cluster(0, (1, 0, 0), cluster_blacklist_ttl=5)
-    primary, replica = cluster.shards[0]
-    if has_keys:
-        cluster.ask_all(primary, [("SET", tag_of(0), "kept"), ("WAIT", 1, 0)])
-    with pytest.raises(CliError, match="has just become a primary"):
-        remove_during_takeover(cluster, replica)
+    def build():
+        cluster = Cluster(0, (1, 0, 0), cluster_blacklist_ttl=5)
+        if has_keys:
+            cluster.ask_all(cluster.shards[0][0], [("SET", tag_of(0), "kept"), ("WAIT", 1, 0)])
+        return cluster
+
+    def take_over(cluster, primary, replica):
+        cluster.ask(replica, "CLUSTER", "FAILOVER", "TAKEOVER")
+        cluster.run_until(lambda: not primary.view.myself.is_primary, "the primary has heard of it")
+
+    cluster, _ = remove_after(take_over, build)
+    replica = cluster.shards[0][1]
     cluster.run(7000)
     cluster.run_until(cluster.is_settled, "all nodes know it again")
     assert cluster.owner_of(0) is replica
     assert cluster.ask(replica, "GET", tag_of(0)) == ("kept" if has_keys else None)
 
 
-def count_requests_before_forget(cluster, replica):
-    requests = []
-    run_tool(cluster, "del-node", replica.id, kill_after=requests.append)
-    return next(index for index, sent in enumerate(requests) if b"FORGET\r\n" in sent)
-
-
 def test_the_advised_meet_brings_back_a_replica_whose_primary_died_during_its_removal():
-    twin, cluster = (Cluster(0, (1, 0, 0), cluster_blacklist_ttl=5) for _ in range(2))
-    last_request = count_requests_before_forget(twin, twin.shards[0][1])
-    primary, replica = cluster.shards[0]
-    other = cluster.shards[1][0]
-    cluster.ask_all(primary, [("SET", tag_of(0), "kept"), ("WAIT", 1, 0)])
-    request_numbers = count(1)
+    def build():
+        cluster = Cluster(0, (1, 0, 0), cluster_blacklist_ttl=5)
+        primary, replica = cluster.shards[0]
+        cluster.ask_all(primary, [("SET", tag_of(0), "kept"), ("WAIT", 1, 0)])
+        cluster.ask(replica, "ACL", "SETUSER", "default", "-config|set")  # or the tool would prevent it
+        return cluster
 
-    def fail_over(sent):
-        if next(request_numbers) == last_request:
-            primary.kill()
-            cluster.run_until(lambda: other.view.nodes[replica.id].slot_count, "the replica takes over")
-        return False
+    def fail_over(cluster, primary, replica):
+        primary.kill()
+        voter = cluster.shards[1][0]
+        cluster.run_until(lambda: voter.view.nodes[replica.id].slot_count, "the replica takes over")
 
-    with pytest.raises(CliError, match="has just become a primary") as refusal:
-        run_tool(cluster, "del-node", replica.id, kill_after=fail_over)
+    cluster, refusal = remove_after(fail_over, build)
+    replica, other = cluster.shards[0][1], cluster.shards[1][0]
     cluster.run(15_000)
     assert not other.view.state_ok
-    cluster.ask(replica, *str(refusal.value).partition("send it ")[2].rstrip(".").split())
+    cluster.ask(replica, *refusal.partition("send it ")[2].rstrip(".").split())
     cluster.run_until(lambda: all(node.view.state_ok for node in cluster.alive), "all slots are served")
     assert cluster.ask(replica, "GET", tag_of(0)) == "kept"
 
@@ -169,8 +178,15 @@ def test_the_advised_meet_brings_back_a_replica_whose_primary_died_during_its_re
 def test_the_advice_covers_a_former_primary_that_takes_writes_too():
     cluster = Cluster(0, (1,), cluster_blacklist_ttl=5)
     primary, replica = cluster.nodes
+
+    def take_over_once_forgotten(sent):
+        if b"FORGET\r\n" in sent:
+            cluster.run_until(lambda: replica.id not in primary.view.nodes, "the replica is forgotten")
+            cluster.ask(replica, "CLUSTER", "FAILOVER", "TAKEOVER")
+        return False
+
     with pytest.raises(CliError, match=f"SAVE and stop {address_of(replica)}"):
-        remove_during_takeover(cluster, replica)
+        run_tool(cluster, "del-node", replica.id, kill_after=take_over_once_forgotten)
     cluster.run(7000)
     assert [cluster.ask(node, "SET", node.id, "value") for node in (primary, replica)] == ["OK", "OK"]
     assert cluster.ask(replica, "SAVE") == "OK"
