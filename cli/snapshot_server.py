@@ -17,8 +17,7 @@ from shoal.cli.network.blocking import BlockingClient
 from shoal.cli.network.client import Client, Credentials, connected
 
 _DIRECTIVES = {"enable-debug-command": "local"}
-_SKIPPED_DATA = r"RDB: skipping the data of the module type (?!scdtype00)(.+)"
-"""The type scdtype00 has only the shard map of Redis's search, which is no data."""
+_SKIPPED_DATA = r"RDB: skipping the data of the module type (.+)"
 _TRUNCATED = r"Truncating the AOF (.+) at offset"
 _LEFT_OUT_LIBRARY = r"The library b'(\w+)' is left out: (.+)"
 

@@ -24,6 +24,8 @@ from shoal.node.persistence.rdb_reader import (
 FROM_REDIS_8_FIELD = b"shoal-from-redis-8"
 """Saves `Keyspace.is_from_redis_8`, because a restarted replica may resume the same stream."""
 _SKIPPING = "RDB: skipping the data of the module type"
+_SHARD_MAP = "scdtype00"
+"""Its unknown versions have only the shard map of Redis's search, which is no data."""
 
 
 def _is_from_redis_8(auxiliary: Mapping[bytes, bytes]) -> bool:
@@ -78,7 +80,7 @@ class RdbLoader:
                 self._keyspace.functions += (event.code,)
             elif type(event) is EmptyKey:
                 self.empty_keys.append(event.key)
-            elif type(event) is SkippedData:
+            elif type(event) is SkippedData and event.type_name != _SHARD_MAP:
                 self.warnings.append(f"{_SKIPPING} {event.type_name}, which no loaded plug-in supports")
             elif type(event) is OwnData:
                 self._database(event.database).add_own_data(event.data)

@@ -5,7 +5,7 @@
 - The save of a shutdown: `final_snapshot.py`.
 - What a replica saves before it copies unrelated data: `kept_copies.py`.
 - The AOF: `aof.py` controls `aof_appender.py`, `aof_rewrite.py` and `aof_directory.py`.
-- Startup and DEBUG RELOAD: `loading.py`, with `aof_loader.py`.
+- Startup and DEBUG RELOAD: `loading.py`, with `aof_loader.py` and `skipped_data.py`.
 - nodes.conf: `nodes_file_saves.py` decides when `nodes_file.py` writes it. `nodes_file_reserves.py` keeps
   space for it.
 - A disk that hangs: `disk_monitor.py`, and the timeouts in `disk.py`.

@@ -18,6 +18,7 @@ from shoal.node.persistence.rdb_loader import RdbLoader
 from shoal.node.resp.parser import Arguments
 from shoal.node.resp.replies import CommandError
 from shoal.node.runtime.disk.aof_directory import AofDirectory
+from shoal.node.runtime.disk.skipped_data import keep_if_skipped
 from shoal.node.runtime.disk.slices import Slices, bytes_to_load
 from shoal.node.runtime.process.log import Log
 from shoal.node.server.replication.auxiliary_fields import parse_imports
@@ -162,8 +163,7 @@ class AofLoader:
                         yield rdb.feed(chunk)
                         if not rdb.reader.finished:
                             continue
-                        for text in rdb.warnings:
-                            self._log.warning(text)
+                        keep_if_skipped(rdb, path, config, self._directory.disk, self._log)
                         self._server.context.records.load(rdb.auxiliary)
                         self._server.replication.positions.loaded.load(rdb.auxiliary)
                         self._server.replication.loaded_imports = parse_imports(rdb.auxiliary)

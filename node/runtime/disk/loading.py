@@ -23,6 +23,7 @@ from shoal.node.runtime.disk.aof import AppendOnlyFile
 from shoal.node.runtime.disk.aof_loader import AofLoader, LoadingFailed
 from shoal.node.runtime.disk.disk import Disk
 from shoal.node.runtime.disk.rdb_saver import RdbSaver
+from shoal.node.runtime.disk.skipped_data import keep_if_skipped
 from shoal.node.runtime.disk.slices import Slices, after_loading, bytes_to_load
 from shoal.node.runtime.process.log import Log
 from shoal.node.runtime.process.working_directory import located
@@ -86,6 +87,7 @@ def _load_last_snapshot(server: Server, log: Log, disk: Disk, saved: SavedConfig
     started = disk.system.monotonic()
     try:
         loader = yield from load_rdb(server, path, keep_expired=is_replica or may_be_replaced, disk=disk)
+        keep_if_skipped(loader, path, server.config, disk, log)
     except (RdbError, OSError) as error:
         if not isinstance(error, NewerFormatError):
             log.warning(f"Internal error in RDB reading: {error}")
@@ -104,8 +106,6 @@ def _load_last_snapshot(server: Server, log: Log, disk: Disk, saved: SavedConfig
         for key in loader.empty_keys:
             log.notice(f"RDB: skipping empty key: {key.decode('utf-8', 'replace')}")
         counts += f", empty keys skipped: {len(loader.empty_keys)}"
-    for text in loader.warnings:
-        log.warning(text)
     log.notice(f"Done loading RDB, {counts}.")
     log.notice(f"DB loaded from disk: {disk.system.monotonic() - started:.3f} seconds")
 
