@@ -335,11 +335,13 @@ class Replication:
         A client that waits for keys and follows redirects has its command run again. Other clients get an
         error and are disconnected, except for the links of proxy nodes.
         """
+        has_cluster_clients = self._context.cluster is not None and not self._context.gates.serves_any_slot
         for reason in (BlockReason.WAIT, BlockReason.KEYS):
             for session in self._blocked.waiting_for(reason):
+                follows_redirects = has_cluster_clients or session.follows_redirects
                 if session.is_link:
                     self._blocked.refuse_blocked(session, CommandError(NO_PRIMARY))
-                elif session.follows_redirects and reason is BlockReason.KEYS and not session.readonly:
+                elif follows_redirects and reason is BlockReason.KEYS and not session.readonly:
                     self._blocked.start_over(session)
                 else:
                     self._blocked.end_wait_soon(session, CommandError(_UNBLOCKED))
