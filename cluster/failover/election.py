@@ -94,7 +94,12 @@ def advance(context: FailoverContext) -> None:
 
 
 def _needs_failover(context: Context, primary: Node, is_manual: bool) -> bool:
-    """Whether our primary has slots or a handoff, and has failed or is to be replaced by request."""
+    """Whether our primary is to be replaced by request, or has failed and has slots or a handoff.
+
+    A Redis primary notices a failover only by the loss of its slots.
+    """
+    if is_manual and primary.runs_shoal:
+        return True
     if not (primary.fail or is_manual):
         return False
     return bool(context.view.handoffs) or dropped_slots.has_any_to_take(context, primary)
