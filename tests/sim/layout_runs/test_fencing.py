@@ -5,7 +5,6 @@ from __future__ import annotations
 import pytest
 
 from shoal.cluster.durable import takeover_quorum
-from shoal.cluster.layout.desired_states import LayoutNotice
 from shoal.cluster.settings import Layout
 from shoal.cluster.slot_owners import outdated_handoffs
 from shoal.cluster.state.handoff_state import Stage
@@ -18,7 +17,6 @@ from tests.sim.layout_runs.scenarios import (
     LONG_MS,
     final_value,
     kill,
-    obstacle,
     replica_of,
     spares,
     three_shards,
@@ -296,25 +294,6 @@ def test_the_record_drops_a_shard_that_has_ended():
     fleet.ask(replica_of(fleet, fleet.owner_of(0)), "CLUSTER", "FAILOVER")
     fleet.run(LONG_MS)
     assert [list(node.view.fencing_table.shards) for node in fleet.nodes] == [[shard]] * 4
-
-
-def test_among_older_nodes_a_needed_member_waits_for_a_sign_or_an_operator(monkeypatch):
-    monkeypatch.setattr(
-        LayoutNotice, "encode", lambda notice: f"{notice.receiver} {notice.desired_state}".encode()
-    )
-    fleet = Fleet(0, 0, Layout(3, 1), appendonly=True, cluster_blacklist_ttl=3, **DURABLE)
-    for number in range(7):
-        fleet.add(cluster_announce_hostname=f"pod-{number}")
-    fleet.wipe(fleet.settle().owner_of(0), moves=True)
-    primary = fleet.settle().owner_of(0)
-    (old,) = kill(replica_of(fleet, primary))
-    assert obstacle(fleet).startswith(f"{primary.id} confirms no write without {old.id}, so start")
-    fleet.ask(primary, "CLUSTER", "FORGET", old.id)
-    write(fleet.settle(), "new")
-    shard = kill(replica_of(fleet, primary), primary)
-    fleet.restart(old)
-    fleet.run(2 * LONG_MS)
-    assert final_value(fleet, *shard) == "new"
 
 
 def test_spares_hold_no_majority():

@@ -1,5 +1,6 @@
 """A node that answers pings but makes no progress is replaced, and one that is only slow is not."""
 
+from itertools import product
 from random import Random
 
 import pytest
@@ -60,9 +61,11 @@ FAULTS = {
 }
 
 
-@pytest.mark.parametrize("durable", [1, 0])
-@pytest.mark.parametrize("role", ["primary", "replica"])
-@pytest.mark.parametrize("fault", FAULTS)
+CASES = [*product(FAULTS, ["primary", "replica"], [1, 0])]
+CASES.remove(("crash loop", "primary", 0))  # its AOF may have writes that the replica lacks
+
+
+@pytest.mark.parametrize(("fault", "role", "durable"), CASES)
 def test_writes_go_on_within_three_node_timeouts(fault, role, durable):
     fleet, primary, replica = start("3 1", durable=durable)
     (spare,) = spares(fleet)
@@ -76,6 +79,21 @@ def test_writes_go_on_within_three_node_timeouts(fault, role, durable):
     repair()
     fleet.settle()
     writers.check(is_durable=bool(durable))
+
+
+def test_a_primary_with_an_aof_keeps_its_role_in_a_crash_loop_until_it_is_stopped():
+    fleet, primary, replica = start("3 1", durable=0)
+    writers = Writers(fleet)
+    fleet.run(200)
+    end_loop = FAULTS["crash loop"](fleet, primary, replica)
+    fleet.run(3 * TIMEOUT_MS)
+    assert replica.view.myself.is_replica
+    end_loop()
+    fleet.run_until(lambda: accepts_writes(fleet), "the primary is up")
+    primary.kill()
+    fleet.run(3 * TIMEOUT_MS)
+    assert all(accepts_writes(fleet) for _ in range(20))
+    writers.check(is_durable=False)
 
 
 @pytest.mark.parametrize("fault", ["full disk", "crash loop"])
