@@ -56,11 +56,14 @@ def test_a_file_that_loads_in_part_is_kept_once(tmp_path, monkeypatch, appendonl
         node.kill()
     with running_node(tmp_path, "--appendonly", appendonly) as node:
         node.kill()
+        first, second = (node.directory / f"dump.rdb.kept-{number}" for number in (1, 2))
+        assert first.stat().st_nlink == 1, "a file that is written in place would change its copy"
+        first.rename(second)
         node.start()
         write_files(node)
         assert node.info()["rdb_kept_copies"] == "1"
         node.kill()
-    shutil.move(node.directory / "dump.rdb.kept-1", node.directory / "dump.rdb")
+    shutil.move(second, node.directory / "dump.rdb")
     with running_node(tmp_path, "--load-commands", "note") as node:
         assert node.ask("NOTE", "next") == "kept"
         assert "rdb_kept_copies" not in node.info()
