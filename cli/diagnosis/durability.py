@@ -138,9 +138,7 @@ def _no_write_quorum(poll: ClusterPoll, node: LiveNode) -> Finding:
 def _replacement_advice(poll: ClusterPoll, primary: LiveNode, down: frozenset[str], *, to_add: int) -> str:
     """Say how to replace the dead replicas that a primary needs: add new ones first, then remove the dead.
 
-    Either step starts a change of members that cannot be confirmed without the other, and the primary refuses
-    reads meanwhile. A new replica starts it only after its full sync. So this order serves reads during the
-    sync, and the data has a second copy before the old one is given up.
+    Writes need both steps. In this order, the data has a second copy before the old one is given up.
     """
     removal = _removal(poll, primary, down)
     if removal is None or not may_advise(poll, removal):
@@ -152,9 +150,8 @@ def _replacement_advice(poll: ClusterPoll, primary: LiveNode, down: frozenset[st
     else:
         first_step = "wait for the running replicas, and check their logs if they do not connect"
     return (
-        f"If {names} cannot return, first {first_step}. As soon as the sync has finished, run "
-        f"{removal.command}. Reads fail too between the sync and that command, but no acknowledged write "
-        f"is lost. Otherwise, start or reconnect {names}."
+        f"If {names} cannot return, first {first_step}. When the sync has finished, run {removal.command}. "
+        f"No acknowledged write is lost. Otherwise, start or reconnect {names}."
     )
 
 

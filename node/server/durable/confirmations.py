@@ -33,7 +33,7 @@ else:
     from shoal.node.server.durable.tally import Tally
 
 MAX_WAITING_TIMES = 1000
-"""Keys still expire while nothing is confirmed, so markers can pile up for days."""
+"""Keys can still be evicted while nothing is confirmed, so markers can pile up for days."""
 
 
 class Confirmations(Tally):
@@ -46,19 +46,38 @@ class Confirmations(Tally):
         self._replication = replication
         self._members_changed_at = 0
         """The sequence number of the first marker with the current term and members."""
+        self._last_without_writes = 0
+        """The sequence number of the last marker for which no reply waits."""
         self._stream.needs_marker = True  # the data that we start with may be unconfirmed
 
     @property
     def is_waiting(self) -> bool:
-        """Whether any write or marker is still unconfirmed."""
+        """Whether any write is still unconfirmed."""
         return bool(self._unconfirmed)
 
     @property
+    def needed_sequence(self) -> int:
+        """The marker for which a new reply must wait: the first one after the latest write.
+
+        How it arises: a marker is also sent when the members change, or a replica connects. A shard that
+        lacks a write quorum cannot confirm it.
+        Why it matters: if replies waited for it, the repair of such a shard would stop its reads.
+        The rule: no reply waits for a marker that follows no write, and such a marker starts no outage.
+        Why it is safe: all that the reply can show precedes a confirmed marker. The members change by the
+        holders of their markers (`update_members`), whether or not a reply waits for those.
+        """
+        stream = self._stream
+        if stream.needs_marker:
+            return stream.needed_sequence
+        return self._unconfirmed[-1][0] if self._unconfirmed else stream.confirmed_sequence
+
+    @property
     def is_steady(self) -> bool:
-        """Whether the current term and members are confirmed."""
+        """Whether the current term and members are confirmed, and so is each marker without writes."""
         marker = self._marker
         is_current = marker is not None and marker.term == self._view.promised_term
-        return is_current and self._stream.confirmed_sequence >= self._members_changed_at
+        last_special = max(self._members_changed_at, self._last_without_writes)
+        return is_current and self._stream.confirmed_sequence >= last_special
 
     @property
     def waited_ms(self) -> int:
@@ -102,7 +121,7 @@ class Confirmations(Tally):
         if marker is None or marker.term != term or marker.shard != state.shard:
             if self._may_send:
                 self._begin_term(state, term)
-        elif stream.needs_marker and self._may_send:
+        elif (stream.needs_marker or stream.has_new_replica) and self._may_send:
             self._send(term, marker.shard, marker.members)
 
     def send_last_marker(self) -> None:
@@ -128,6 +147,7 @@ class Confirmations(Tally):
             stream.keep_backlog()
         self._replication.psync_server.disconnect_other_terms(term)
         self._acknowledged.clear()
+        stream.needs_marker = True
         if last is None or last.shard != state.shard or term == state.forced:
             self._send(term, state.shard, (Members(frozenset([term.node]), self._quorum_size),))
         else:
@@ -137,7 +157,12 @@ class Confirmations(Tally):
     def _send(self, term: Term, shard: str, members: tuple[Members, ...]) -> None:
         """Append the next marker to the replication stream, and note whether it changes term or members."""
         last = self._marker
-        marker = self._next_marker(term, shard, members)
+        if self._stream.needs_marker:
+            marker = self._next_marker(term, shard, members)
+        else:
+            self.sequence += 1
+            self._last_without_writes = self.sequence
+            marker = self._marker = Marker(self.sequence, term, shard, members)
         if last is None or last.term != term or last.members != members:
             self._members_changed_at = marker.sequence
         self._replication.markers.send(marker)

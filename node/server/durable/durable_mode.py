@@ -155,7 +155,7 @@ class DurableMode:
     def sort_output(self) -> None:
         """Hold the new replies that need a confirmation, and release those that have got theirs."""
         if self.confirmations is not None:
-            self.held.sort(self._stream.needed_sequence, self._stream.confirmed_sequence)
+            self.held.sort(self.confirmations.needed_sequence, self._stream.confirmed_sequence)
 
     def _advance(self) -> bool:
         """Send a due marker, and review members and gates. Return whether there may be new effects.

@@ -221,8 +221,9 @@ class Gates:
             self.on_proxy_gate_closed()
         object.__setattr__(self, "_closed", ~opened)
         if not self.is_script_suspended:  # a script ends under the rule that it began with
-            # During a pause, the primary's offset must not advance.
-            self._keyspace.owns_expiry = self.is_primary and not self.pause.until_ms and not self.loading
+            # During a pause, the primary's offset must not advance. An unconfirmed deletion would stop reads.
+            must_not_write = self.pause.until_ms or self.loading or self.cannot_confirm
+            self._keyspace.owns_expiry = self.is_primary and not must_not_write
         self._write_guard.protect(self.migrating_keys, self.paused_slots)
         self._keyspace.is_propagating = self.has_backlog or self.is_aof_recording or bool(self.exported_slots)
 

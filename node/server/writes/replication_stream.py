@@ -53,8 +53,9 @@ class ReplicationStream:
         self.marker: Marker | None = None
         """In durable mode, the stream's last marker: an entry that numbers the writes before it."""
         self.needs_marker = False
+        """Whether replies must wait for the next marker."""
         self.has_new_replica = False
-        """Whether the next marker must be sent in full, because a replica may have ignored earlier ones."""
+        """Whether a marker must be sent in full, because a replica may have ignored earlier ones."""
         self.confirmed_sequence = 0
         """The number of the last marker that a write quorum has confirmed."""
 
@@ -177,7 +178,7 @@ class ReplicationStream:
         replica.state = ReplicaState.ONLINE
         # Only a replica in durable mode has a term. It needs a full marker that it can confirm.
         if replica.term is not None:
-            self.needs_marker = self.has_new_replica = True
+            self.has_new_replica = True
         replica.last_catch_up_offset = self.history.offset
         self.retain(replica, next_offset)
         self.catching_up.append(replica)

@@ -242,9 +242,7 @@ def advised(finding, command):
 
 
 @pytest.mark.parametrize(("needed", "replicas", "lost"), [(1, 1, 1), (1, 2, 2), (2, 2, 1)])
-def test_a_durable_shard_serves_reads_until_the_sync_and_writes_once_the_dead_are_removed(
-    needed, replicas, lost
-):
+def test_a_durable_shard_serves_reads_throughout_and_writes_once_the_dead_are_removed(needed, replicas, lost):
     cluster, primary, *others = start(replicas, (needed, needed), cluster_durable_replicas=needed)
     for node in others[:lost]:
         node.kill()
@@ -266,7 +264,8 @@ def test_a_durable_shard_serves_reads_until_the_sync_and_writes_once_the_dead_ar
     cluster.network.heal()
     cluster.run(3000)
     finding, _ = diagnosed(cluster, "durable-no-replicas")
-    assert "refuses reads" in finding["summary"] and finding["command"] == removal
+    assert "refuses writes" in finding["summary"] and finding["command"] == removal
+    assert cluster.ask(primary, "GET", KEY) == "before"
     assert run_line(cluster, removal) == 0
     assert_cured(cluster)
     assert cluster.ask(primary, "SET", KEY, "after") == "OK"

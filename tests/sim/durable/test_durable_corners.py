@@ -6,6 +6,7 @@ from hiredis import ReplyError
 from shoal.cluster import exchange
 from shoal.cluster.bus.messages import MessageType
 from shoal.node.server.durable import confirmations
+from shoal.node.server.jobs.memory_usage import EMPTY_SERVER_BYTES
 from tests.sim.durable.durable_shard import (
     KEY,
     SLOT,
@@ -239,12 +240,38 @@ def test_an_unconfirmed_library_is_not_shown(subcommand):
     assert send(cluster, primary, ("FUNCTION", subcommand)).replies == []
 
 
-def test_keys_that_expire_during_an_outage_use_no_more_memory(monkeypatch):
+@pytest.mark.parametrize("event", ["new replica", "removal", "greater quorum", "reconnection", "expiry"])
+def test_a_shard_without_a_write_quorum_serves_all_reads_until_a_client_has_written(event):
+    needed = 2 if event == "reconnection" else 1
+    cluster, primary, lost, *_ = durable_cluster(needed, needed)
+    cluster.ask(primary, "SET", KEY, "confirmed")
+    if event == "expiry":
+        cluster.ask(primary, "SET", f"{{{KEY}}}brief", "x", "PX", 500)
+    if event == "greater quorum":
+        set_mode(cluster, 2, lost, primary)
+    else:
+        lost.kill()
+    if event == "new replica":
+        add_replica(cluster, primary)
+    elif event == "removal":
+        cluster.forget(lost)
+    elif event == "reconnection":
+        cluster.ask(primary, "CLIENT", "KILL", "TYPE", "replica")
+    for _ in range(30):
+        assert send(cluster, primary, ("KEYS", KEY), ("GET", KEY)).replies == [[KEY], "confirmed"]
+    assert cluster.ask(primary, "GET", f"{{{KEY}}}brief") is None
+    with pytest.raises(ReplyError, match="NOREPLICAS"):
+        cluster.ask(primary, "SET", KEY, "refused")
+
+
+def test_keys_that_are_evicted_during_an_outage_use_no_more_memory(monkeypatch):
     monkeypatch.setattr(confirmations, "MAX_WAITING_TIMES", 5)
-    cluster, primary, replica = durable_cluster(1)
-    cluster.ask_all(primary, [("SET", f"{{{KEY}}}{ms}", "x", "PX", ms) for ms in range(200, 3000, 100)])
+    cluster, primary, replica = durable_cluster(1, maxmemory_policy="allkeys-random")
+    cluster.ask_all(primary, [("SET", f"{{{KEY}}}{number}", "x" * 100_000) for number in range(20)])
     replica.kill()
-    cluster.run(3000)
+    for count in range(18, 8, -1):
+        cluster.ask(primary, "CONFIG", "SET", "maxmemory", EMPTY_SERVER_BYTES + count * 100_000)
+        cluster.run(200)
     assert len(primary.server.durable.confirmations._unconfirmed) == 5
     replica.start()
     assert first_read(cluster) is None
