@@ -120,8 +120,22 @@ def _record_status(context: SlotContext, state: TermState, sender: Node, status:
         me = context.myself
         if not me.is_primary:
             state.awaits_leader = False
-        if me.is_primary and not me.slot_count and sender.is_primary:
-            own_role.become_replica(context, sender)  # no loss of slots shows that we were replaced
+        if _is_replaced_without_slots(context, state, sender, status):
+            own_role.become_replica(context, sender)
+
+
+def _is_replaced_without_slots(context: Context, state: TermState, leader: Node, status: TermStatus) -> bool:
+    """Whether this primary must follow the leader of its promised term, as no loss of slots would show.
+
+    How it arises: TAKEOVER makes a node a primary before it has proposed a term, so the old one still leads.
+    Why it matters: following that leader would undo the command.
+    The rule: during a takeover, a node follows only a leader that is ahead of it.
+    Why it is safe: the node confirms nothing until it has a term, which fences the old leader.
+    Why it ends: the old leader promises that term, and follows by this rule.
+    """
+    me = context.myself
+    is_taking_over = bool(state.force_at_ms) and status.position <= state.position
+    return me.is_primary and not me.slot_count and leader.is_primary and not is_taking_over
 
 
 def advance(context: SlotContext, state: TermState) -> None:

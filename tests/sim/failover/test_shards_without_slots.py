@@ -57,3 +57,15 @@ def test_the_winner_continues_the_first_import_key_by_key(directives):
     wait_until_it_leads(cluster, replica)
     assert str(cluster.ask_all(source, [("GET", KEY)])[0]) == "ASK 0 {}:{}".format(*replica.address)
     assert cluster.ask_all(replica, [("ASKING",), ("GET", KEY)]) == ["OK", "kept"]
+
+
+@MODES
+def test_a_takeover_lasts_although_the_old_primary_answers_first(directives):
+    cluster = new_cluster(**directives)
+    _, replica, slow = cluster.shards[2]
+    cluster.run(500)
+    slow.pause()
+    cluster.ask(replica, "CLUSTER", "FAILOVER", "TAKEOVER")
+    cluster.run(200)
+    slow.resume()
+    wait_until_it_leads(cluster, replica)
