@@ -31,16 +31,29 @@ def steps(inventory: Inventory, draining: Sequence[Group]) -> Iterator[Step | Ob
 
 
 def _under_replicated(inventory: Inventory, draining: Sequence[Group]) -> Iterator[Group]:
-    """Yield the groups with data that need another replica, the smallest first.
+    """Yield the groups with data that need another replica: those below the minimum, then the smallest.
 
     So a last copy on a failing disk comes before all others.
     A draining shard replaces its lost and stalled nodes, but not its leaving ones.
     """
     sizes = {group: len(group.active_members) for group in inventory.groups if group.has_data}
     sizes |= {shard: len(shard.replicas) + (not shard.primary.is_stalled) for shard in draining}
-    for group in sorted(sizes, key=lambda group: sizes[group]):
+
+    def rank(group: Group) -> tuple[bool, int, bool]:
+        return not _is_below_minimum(inventory, group), sizes[group], group in draining
+
+    for group in sorted(sizes, key=rank):
         if sizes[group] < inventory.shard_size:
             yield group
+
+
+def _minimum_replicas(inventory: Inventory) -> int:
+    """Return how many replicas a shard needs to receive slots and, in durable mode, to take writes."""
+    return min(max(inventory.durable_replicas, 1), inventory.layout.replicas)
+
+
+def _is_below_minimum(inventory: Inventory, group: Group) -> bool:
+    return group.has_data and len(group.replicas) < _minimum_replicas(inventory)
 
 
 def next_shard(inventory: Inventory) -> Group | None:
@@ -74,9 +87,24 @@ def _add_replica(inventory: Inventory, group: Group) -> Step | Obstacle:
         return f"{primary.id} has a replica that this node has yet to hear from"
     if spare := _best_candidate(inventory, group, spares(inventory)):
         return Step(Action.REPLICATE, spare.id, primary.id)
-    if replica := _best_candidate(inventory, group, surplus_replicas(inventory)):
+    replica = _best_candidate(inventory, group, surplus_replicas(inventory)) or _borrow(inventory, group)
+    if replica is not None:
         return Step(Action.RELEASE, replica.id, primary.id)
     return f"the shard of {primary.id} needs another node"
+
+
+def _borrow(inventory: Inventory, group: Group) -> Member | None:
+    """Choose a replica that its own shard should have, for a group that is below the minimum.
+
+    How it arises: no node is free, and a shard loses its last replica while another has several.
+    Why it matters: a durable shard then takes no write. It also blocks the drain that would free nodes.
+    The rule: such a group may take any replica whose shard keeps the minimum in sync.
+    Why it is safe: the replica is detached first, like a surplus one (see detach.py).
+    Why it ends: the freed node goes to a group below the minimum, and no shard falls below it.
+    """
+    if not _is_below_minimum(inventory, group):
+        return None
+    return _best_candidate(inventory, group, surplus_replicas(inventory, keep=_minimum_replicas(inventory)))
 
 
 def _is_primary_at_fault(inventory: Inventory, group: Group) -> bool:
@@ -124,8 +152,10 @@ def spares(inventory: Inventory) -> list[Member]:
     ]
 
 
-def surplus_replicas(inventory: Inventory) -> list[Member]:
+def surplus_replicas(inventory: Inventory, keep: int | None = None) -> list[Member]:
     """Return the replicas that may be released: those of empty primaries, and those beyond the layout.
+
+    With `keep`, each shard keeps only that many instead.
 
     With different inventories, two replicas may each take themselves for the surplus one. Their primary
     decides between them (see detach.py).
@@ -149,8 +179,8 @@ def surplus_replicas(inventory: Inventory) -> list[Member]:
             surplus += group.active_members  # a new shard whose primary's disk has failed
     for shard in inventory.shards:
         if is_available(shard.primary) and shard.primary.is_active:
-            beyond_layout = _copies_by_diversity(shard)[inventory.layout.replicas :]
-            surplus += [node for node in beyond_layout if node.status.may_move and not shard.relies_on(node)]
+            extra = _copies_by_diversity(shard)[inventory.layout.replicas if keep is None else keep :]
+            surplus += [node for node in extra if node.status.may_move and not shard.relies_on(node)]
     return [node for node in surplus if is_available(node)]
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from shoal.cluster.settings import Layout
+from shoal.cluster.slot_sets import slots_of
 from shoal.node.server.jobs.memory_usage import EMPTY_SERVER_BYTES
 from tests.sim.layout_runs.fleet import Fleet
 from tests.sim.layout_runs.scenarios import LONG_MS, replica_of, spares, three_shards
@@ -150,3 +151,35 @@ def test_a_drain_goes_on_if_its_source_has_missed_that_a_lost_spare_became_a_rep
     fleet.run(2000)
     fleet.set_layout(Layout(2, 2))
     assert fleet.settle().slot_counts() == [8192, 8192]
+
+
+@pytest.mark.parametrize(("durable", "loses_primary"), [(1, False), (1, True), (0, False)])
+def test_a_shard_without_replicas_takes_one_from_the_shard_that_is_drained(durable, loses_primary):
+    fleet = three_shards(spares=1, cluster_durable_replicas=durable)
+    (spare,) = spares(fleet)
+    drained, needy, _ = sorted(
+        (node for node in fleet.nodes if node.view.myself.slot_count),
+        key=lambda node: (node.view.myself.slot_count, node.view.myself.shard_id),
+    )
+    slot = next(slots_of(needy.view.myself.slot_bits))
+    fleet.ask(needy, "SET", tag_of(slot), "kept")
+    fleet.ask(spare, "CLUSTER", "REPLICATE", drained.id)
+    fleet.run(1000)
+    fleet.set_layout(Layout(2, 2))
+    (needy if loses_primary else replica_of(fleet, needy)).kill()
+    fleet.run_until(lambda: fleet.shape() == [3, 3], "the layout is reached")
+    assert fleet.ask(fleet.owner_of(slot), "GETSET", tag_of(slot), "new") == "kept"
+
+
+def test_a_durable_shard_borrows_a_replica_until_its_own_return():
+    fleet = Fleet(0, 6, Layout(2, 2), appendonly=True, cluster_durable_replicas=1).settle()
+    primary = fleet.owner_of(0)
+    lost = [node for node in fleet.nodes if node.view.myself.primary is node.view.nodes[primary.id]]
+    for node in lost:
+        node.kill()
+    fleet.run(LONG_MS)
+    assert fleet.shape() == [2, 2]
+    assert fleet.ask(primary, "SET", tag_of(0), "value") == "OK"
+    for node in lost:
+        node.start()
+    assert fleet.settle().shape() == [3, 3]
