@@ -63,7 +63,7 @@ def why_excluded(context: LayoutContext) -> str:
         return "it lacks cluster-seeds"
     if view.stays_out:
         return "it was sent CLUSTER RESET SOFT or CLUSTER LEAVE"
-    return newcomer.what_it_would_lose(context)
+    return newcomer.what_it_would_lose(context, has_joined=view.is_self_managing)
 
 
 def own_hello(context: LayoutContext) -> Hello:

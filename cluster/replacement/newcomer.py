@@ -79,13 +79,20 @@ def _why_unavailable(context: Context, invitation: Invitation) -> str:
     return "it knows other nodes" if len(view.nodes) > 1 else what_it_would_lose(context)
 
 
-def what_it_would_lose(context: Context) -> str:
-    """Name the data that a full sync would delete here. Empty if there is none."""
+def what_it_would_lose(context: Context, *, has_joined: bool = False) -> str:
+    """Name the data that a full sync would delete here. Empty if there is none.
+
+    How it arises: a spare saves the cluster's ID, gets its functions, and crashes before it can save a peer.
+    Why it matters: it would stay out for ever, to protect mere copies.
+    The rule: functions and indexes do not count on a node that `has_joined` the cluster in question.
+    Why it is safe: the node had none when it saved that ID, and gets none from the cluster before that save.
+    """
     if not context.dataset.is_empty():
         return "it has keys"
     if context.myself.slot_count or context.view.importing or context.view.handoffs:
         return "it has slots"
-    return "it has functions or indexes" if context.dataset.has_definitions() else ""
+    has_own_definitions = context.dataset.has_definitions() and not has_joined
+    return "it has functions or indexes" if has_own_definitions else ""
 
 
 def _why_misconfigured(context: Context, invitation: Invitation) -> str:

@@ -16,8 +16,6 @@ if TYPE_CHECKING:
 
 MAX_NODES = 8
 """Pings grow with the square. A larger cluster gets no wish or fault that would add a node."""
-_SAVE_FAILS = "Could not save nodes.conf"
-_SAVE_WORKS = "nodes.conf can be saved again"
 
 
 def layout_of(node: Node) -> Layout:
@@ -65,9 +63,7 @@ class Provider(Operator):
         staying = [
             node for node in world.nodes if node not in world.faults.kept_down and not node.view.is_leaving
         ]
-        # A spare that stays out and asks for an empty folder can serve no shard.
-        locked_out = [node for node in self._responsive() if self._has_lost_its_membership(node)]
-        for _ in range(count - len(set(staying) - set(locked_out))):
+        for _ in range(count - len(staying)):
             world.add_machine().start()
 
     def _movable_primaries(self) -> list[Node]:
@@ -117,21 +113,3 @@ class Provider(Operator):
             if is_kept_out and not any(each.view.myself.slot_count for each in shard):
                 self._world.counts["outdated primaries removed"] += 1
                 self._world.scrap(node)
-            elif self._has_lost_its_membership(node):
-                self._world.counts["spares with unsaved membership removed"] += 1
-                self._world.scrap(node)
-
-    def _has_lost_its_membership(self, node: Node) -> bool:
-        """Whether a spare got shared libraries, and crashed before it could save that it had joined.
-
-        It then stays out like any lone node with functions, and asks for an empty folder. That loses
-        nothing, because the checker of the shared state requires those libraries on the members.
-        """
-        if info_of(node).get("cluster_founding_obstacle") != "it has functions or indexes":
-            return False
-        lines = [line for line in self._world.log if line.split()[1].partition("@")[0] == node.name]
-        saves = [line for line in lines if _SAVE_FAILS in line or _SAVE_WORKS in line]
-        if not saves or _SAVE_WORKS in saves[-1]:
-            return False
-        has_indexes = not all(data.is_empty() for data in node.server.keyspace.all_module_data())
-        return node.server.config.cluster_shared_state and not has_indexes

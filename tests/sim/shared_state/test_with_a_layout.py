@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import errno
+
 import pytest
 
 from shoal.cluster.settings import Layout
@@ -61,6 +63,22 @@ def test_a_node_that_stays_out_of_the_cluster_takes_changes_by_itself(reset):
     assert not (users_of(spare) or libraries_of(spare))
     fleet.ask(spare, "CLUSTER", "RESET", "HARD")
     fleet.run_until(lambda: fleet.have_met() and all(map(has_all, fleet.nodes)), "it joins again")
+
+
+@pytest.mark.parametrize("has_saved_cluster_id", [True, False])
+def test_a_spare_that_cannot_save_while_it_joins_comes_back_after_a_crash(has_saved_cluster_id):
+    fleet = Fleet(0, 3, Layout(3, 0), cluster_shared_state=True, appendonly=True).form()
+    fleet.ask_all(fleet.owner_of(0), [APP, LOAD])
+    spare = fleet.add()
+    if has_saved_cluster_id:
+        fleet.run_until(lambda: spare.nodes_conf.load().desired_state, "it finds the cluster", every_ms=1)
+    spare.nodes_conf.error = OSError(errno.ENOSPC, "No space left on device")
+    fleet.run(3000)
+    spare.kill()
+    spare.nodes_conf.error = None
+    assert len(spare.nodes_conf.load().nodes) == 1
+    spare.start()
+    fleet.run_until(lambda: fleet.have_met() and has_all(spare), "it joins")
 
 
 def test_a_node_that_has_left_does_not_load_the_libraries_of_the_cluster_again():
