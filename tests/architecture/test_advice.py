@@ -47,7 +47,7 @@ TESTED_BY = {
             "durability.shards_without_a_spare",
             "remedies.replica_remedy",
         ],
-        "test_a_durable_shard_serves_reads_until_the_sync_and_writes_once_the_dead_are_removed": [
+        "test_a_durable_shard_serves_reads_throughout_and_writes_once_the_dead_are_removed": [
             "durability._replacement_advice",
             "durability._removal",
         ],
