@@ -8,6 +8,7 @@ import pytest
 PROGRAMS = sorted(
     path.stem for path in Path(__file__).parent.glob("*.py") if "\ndef main(" in path.read_text()
 )
+PROGRAMS.append("schedules.__main__")
 
 
 @pytest.mark.parametrize("name", PROGRAMS)

@@ -1,4 +1,4 @@
-"""`python -m tests.bench.schedules`: staged stops and crashes in which Shoal, Redis and Valkey differ.
+"""Staged stops and crashes in which Shoal, Redis and Valkey differ.
 
 Each schedule gets a fresh cluster of three primaries with a replica each, and writes 100 keys to the first
 shard. It may leave nodes stopped or paused. The table says whether the shard accepts a write without them,
@@ -7,10 +7,8 @@ and how many of the acknowledged keys are missing once all nodes are back.
 
 from __future__ import annotations
 
-import argparse
 import os
 import signal
-import sys
 import tempfile
 import time
 from collections.abc import Callable, Sequence
@@ -221,25 +219,16 @@ def run(schedule: Schedule, server: str) -> str:
     return f"{state}, {lost} lost"
 
 
-def main() -> int:
-    """Print the table. The exit status is 1 if the runs of a schedule differ on some server."""
-    parser = argparse.ArgumentParser(prog="python -m tests.bench.schedules", description=__doc__)
-    parser.add_argument("--servers", nargs="+", choices=PROGRAMS, default=["shoal", "redis88", "valkey9"])
-    parser.add_argument("--schedules", nargs="+", choices=SCHEDULES, default=list(SCHEDULES))
-    parser.add_argument("--runs", type=int, default=3, help="of each schedule on each server")
-    options = parser.parse_args()
-    titles = [PROGRAMS[server].title for server in options.servers]
+def print_table(names: Sequence[str], servers: Sequence[str], repeats: int) -> bool:
+    """Run these schedules. Returns whether the runs of each have agreed on every server."""
+    titles = [PROGRAMS[server].title for server in servers]
     print(f"| Schedule | {' | '.join(titles)} |\n|---|{'---|' * len(titles)}")
     is_repeatable = True
-    with ThreadPoolExecutor(len(options.servers)) as pool:
-        for name in options.schedules:
+    with ThreadPoolExecutor(len(servers)) as pool:
+        for name in names:
             run_on = partial(run, SCHEDULES[name])
-            runs = [list(pool.map(run_on, options.servers)) for _ in range(options.runs)]
+            runs = [list(pool.map(run_on, servers)) for _ in range(repeats)]
             outcomes = [sorted(set(cells)) for cells in zip(*runs, strict=True)]
             is_repeatable &= all(len(seen) == 1 for seen in outcomes)
             print(f"| {name} | {' | '.join(' or '.join(seen) for seen in outcomes)} |", flush=True)
-    return int(not is_repeatable)
-
-
-if __name__ == "__main__":
-    sys.exit(main())
+    return is_repeatable
