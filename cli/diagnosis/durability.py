@@ -96,7 +96,9 @@ def _no_write_quorum(poll: ClusterPoll, node: LiveNode) -> Finding:
     needed = needed_replicas(state)
     down = poll.down_among(replicas)
     stalled = nodes_named_by(state, "stalled-replica")
-    effect = "refuses reads and writes" if state["durable_status"] == "unconfirmed" else "refuses writes"
+    effect = "refuses writes"
+    if state["durable_status"] == "unconfirmed":
+        effect = "refuses writes and some reads"
     if "stalled-writes" in reported_conditions(state):
         effect = "holds new writes back"
     sentences = [f"{node.address} {effect}, because too few replicas confirm its writes. It needs {needed}."]

@@ -106,7 +106,7 @@ def _apply_durable_mode(server: Server) -> None:
     assert server.cluster is not None
     if server.cluster.machine.is_durable and server.durable is None:
         server.durable = DurableMode(
-            server.context, server.cluster, server.replication, server.blocked, server.aof
+            server.context, server.cluster, server.replication, server.blocked, server.aof, server.table
         )
     elif not server.cluster.machine.is_durable and server.durable is not None:
         server.durable.turn_off()

@@ -25,7 +25,7 @@ from shoal.node.server.clients.pubsub import check_runs_while_subscribed
 from shoal.node.server.clients.tracking import Tracking
 from shoal.node.server.cluster.single_shard.command_check import admit
 from shoal.node.server.cluster.single_shard.sentinel_view import SentinelView
-from shoal.node.server.durable.command_check import check_durable, is_frozen_read
+from shoal.node.server.durable.command_check import check_durable, is_confirmed_read, is_frozen_read
 from shoal.node.server.durable.outage_check import timeout_of, waits_for_outage
 from shoal.node.server.emulation.emulation import Attempt
 from shoal.node.server.jobs.eviction import Eviction
@@ -224,6 +224,8 @@ class GateChecks:
         An outage is a time in which replicas cannot confirm writes in durable mode, or in which a single
         shard is briefly down (`durable/outage_check.py`).
         """
+        if is_confirmed_read(self._gates, session, entry, argv):
+            return False
         if not waits_for_outage(self._context, session, entry, argv, may_write=bool(flags & _MAY_WRITE)):
             return False
         if self._gates.cannot_confirm:
@@ -257,6 +259,8 @@ class GateChecks:
 
         Returns whether it did. A write on a replica may get READONLY instead.
         """
+        if is_confirmed_read(self._gates, session, entry, argv):
+            return False
         return not admit(self._context, session, entry, is_write=bool(flags & _WRITE))
 
     def check_durable(self, session: Session, entry: CommandEntry, argv: Arguments, flags: int) -> None:
@@ -265,7 +269,7 @@ class GateChecks:
         Such a reply leaves only once enough replicas have all earlier writes. Data is in doubt if
         another node may have newer writes, or the latest ones stay unconfirmed.
         """
-        check_durable(self._gates, session, entry)
+        check_durable(self._gates, session, entry, argv)
 
     def check_slot(
         self, session: Session, entry: CommandEntry, argv: Arguments, flags: int, *, will_wait: bool = False

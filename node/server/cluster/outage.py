@@ -43,6 +43,11 @@ class Outage:
         self._is_disconnect_deferred = False
         self._conditions: tuple[object, ...] = ()
 
+    @property
+    def limit_ms(self) -> int:
+        """How long an outage is short. No command waits longer to start, or for its confirmation."""
+        return self._context.config.cluster_node_timeout + GRACE_MS
+
     def update(self) -> None:
         """Start, continue or end the outage, and retry the delayed commands if anything has changed.
 
@@ -60,6 +65,7 @@ class Outage:
             self._end()
         conditions = (
             gates.delays_clients,
+            gates.has_long_outage,
             gates.cannot_confirm,
             gates.lacks_durable_replicas,
             gates.durability_problem,
@@ -77,6 +83,7 @@ class Outage:
         was_delaying = gates.delays_clients
         seemed_replaced = self.seems_replaced
         is_short = self._update_timers()
+        gates.has_long_outage = not is_short
         # `serves_any_slot` holds on a single shard that has all slots, while none is moving.
         gates.delays_clients = is_short and gates.serves_any_slot
         has_become_long = was_delaying and not gates.delays_clients
@@ -96,6 +103,7 @@ class Outage:
         self._since_ms = None
         self._cut_off_since_ms = None
         gates.delays_clients = False
+        gates.has_long_outage = False
         self.seems_replaced = False
         self._is_disconnect_deferred = False
 
@@ -116,7 +124,7 @@ class Outage:
             self._cut_off_since_ms = now_ms
         cut_off_ms = 0 if self._cut_off_since_ms is None else now_ms - self._cut_off_since_ms
         self.seems_replaced = cut_off_ms >= GRACE_MS
-        is_short = now_ms - self._since_ms < self._context.config.cluster_node_timeout + GRACE_MS
+        is_short = now_ms - self._since_ms < self.limit_ms
         return is_short and not self.seems_replaced
 
     def _is_partitioned(self) -> bool:

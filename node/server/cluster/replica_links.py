@@ -20,7 +20,9 @@ def observe_replicas(
     links = {
         _node_id(myself, replica): _describe(replica, stream, last_tick_ms) for replica in stream.attached
     }
-    return ReplicasObserved(links, blocks_writes=gates.lacks_durable_replicas or gates.confirmations_stalled)
+    has_given_up = gates.cannot_confirm and bool(gates.durability_problem)
+    blocks_writes = gates.lacks_durable_replicas or gates.confirmations_stalled or has_given_up
+    return ReplicasObserved(links, blocks_writes=blocks_writes)
 
 
 def _node_id(myself: Node, replica: Replica) -> str:

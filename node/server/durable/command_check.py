@@ -7,6 +7,7 @@ In durable mode, a reply must not show data that a failover could lose. A client
 from __future__ import annotations
 
 from shoal.node.commands.spec import Flag
+from shoal.node.resp.parser import Arguments
 from shoal.node.resp.replies import CommandError
 from shoal.node.server.state.client_state import ReplyMode
 from shoal.node.server.state.command_entry import CommandEntry
@@ -24,11 +25,14 @@ _USES_DATA = {
 """Exceptions to the flags. Tools close a slot once it is empty. DBSIZE is a statistic, like INFO."""
 
 
-def check_durable(gates: Gates, session: Session, entry: CommandEntry) -> None:
+def check_durable(gates: Gates, session: Session, entry: CommandEntry, argv: Arguments) -> None:
     """Note whether the command's reply must wait for confirmation.
 
     Raise CommandError if the command needs data that this node must not serve.
     """
+    if is_confirmed_read(gates, session, entry, argv):
+        session.skip_confirmation()
+        return
     if uses_data(entry) and not gates.durability_problem:
         # Without a reply to hold, the client's next reply is its acknowledgment. That may be a timeout.
         if session.reply_mode is not ReplyMode.ON:
@@ -41,6 +45,14 @@ def check_durable(gates: Gates, session: Session, entry: CommandEntry) -> None:
         session.skip_confirmation()
     if gates.durability_problem and (uses_data(entry) or entry.spec.name == "CLUSTER|SETSLOT"):
         raise CommandError(f"CLUSTERDOWN {gates.durability_problem}")
+
+
+def is_confirmed_read(gates: Gates, session: Session, entry: CommandEntry, argv: Arguments) -> bool:
+    """Whether a read may be answered although writes cannot be confirmed (see `unconfirmed_writes.py`)."""
+    if gates.shows_no_unconfirmed is None or gates.has_linearizable_reads or not gates.cluster_ok:
+        return False
+    is_answered_now = session.transaction is None and session.reply_mode is ReplyMode.ON
+    return is_answered_now and not session.has_silent_command and gates.shows_no_unconfirmed(entry, argv)
 
 
 def is_frozen_read(gates: Gates, entry: CommandEntry) -> bool:

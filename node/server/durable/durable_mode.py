@@ -19,9 +19,11 @@ from shoal.node.server.clients.blocked_clients import BlockedClients
 from shoal.node.server.cluster.cluster_mode import ClusterMode
 from shoal.node.server.durable.confirmations import Confirmations
 from shoal.node.server.durable.held_replies import HeldReplies
+from shoal.node.server.durable.unconfirmed_writes import UnconfirmedWrites
 from shoal.node.server.persistence.aof_state import AofState
 from shoal.node.server.replication.replication import Replication
 from shoal.node.server.state.client_state import BlockReason
+from shoal.node.server.state.command_table import CommandTable
 from shoal.node.server.state.context import ServerContext
 from shoal.node.server.state.statistics import SAMPLE_INTERVAL_MS
 from shoal.node.server.writes.replica import Replica
@@ -50,16 +52,19 @@ class DurableMode:
         replication: Replication,
         blocked: BlockedClients,
         aof: AofState,
+        table: CommandTable,
     ) -> None:
         self._context = context
         self._cluster = cluster
         self._blocked = blocked
         self._aof = aof
+        self._table = table
         self._replication = replication
         self._stream = replication.stream
         self.held = HeldReplies(context)
         self.confirmations: Confirmations | None = None
         """None on a replica."""
+        self._writes = UnconfirmedWrites(self._stream, table)
         self.disconnected_clients = 0
         self._had_replicas = False
         self._had_replicas_ms = 0
@@ -195,6 +200,7 @@ class DurableMode:
         """Start to count confirmations if this node has become a primary."""
         if self.confirmations is None and self._context.gates.is_primary:
             self.confirmations = Confirmations(self._context, self._cluster.view, self._replication)
+            self._writes = UnconfirmedWrites(self._stream, self._table)
             self._context.gates.sends_markers = True
             self._had_replicas_ms = self._context.keyspace.steady_ms
 
@@ -202,14 +208,13 @@ class DurableMode:
         """Decide whether commands run, wait or are refused, and drop held replies that can never be sent.
 
         Writes wait while replicas are missing or confirm nothing, and get NOREPLICAS once they have been
-        missing for `RECONNECT_MS`. A `problem` refuses reads too, because the data may be stale or
-        unconfirmed. A lone node without slots or keys (`is_unused`) needs no replicas.
+        missing for `RECONNECT_MS`. A `problem` also refuses the reads that could show stale or unconfirmed
+        data. A lone node without slots or keys (`is_unused`) needs no replicas.
         """
         context = self._context
         gates = self._context.gates
         state = self.state
         now_ms = context.keyspace.steady_ms
-        timeout_ms = context.config.repl_timeout * 1000
         has_replicas = is_unused or confirmations.has_enough_replicas
         if has_replicas or gates.pause.until_ms:
             self._had_replicas_ms = now_ms
@@ -223,7 +228,7 @@ class DurableMode:
             problem = NO_DIRECTIVE
         elif state.is_recovering or (state.leading is None and state.nodes_ahead):
             problem = MAY_BE_OUTDATED
-        elif waited_ms > timeout_ms or (lacks_replicas and confirmations.is_waiting):
+        elif waited_ms > self._stall_limit_ms or (lacks_replicas and confirmations.is_waiting):
             problem = UNCONFIRMED
         may_be_stalled = has_replicas or gates.confirmations_stalled  # a stall outlasts the stalled link
         is_stalled = self._is_stalled(waited_ms) and may_be_stalled and not problem
@@ -238,12 +243,44 @@ class DurableMode:
             if problem != gates.durability_problem:
                 self._report(problem)
             self._set_gates(problem, lacks_replicas=lacks_replicas, cannot_confirm=cannot_confirm)
+        self._writes.follow(confirmations.needed_sequence)
+        test = self._writes.are_hidden_from if cannot_confirm and confirmations.is_waiting else None
+        if test != gates.shows_no_unconfirmed:
+            gates.shows_no_unconfirmed = test
+        self._end_hopeless_waits(waited_ms)
+
+    @property
+    def _stall_limit_ms(self) -> int:
+        """How long a write may stay unconfirmed before new ones are refused, although replicas are connected.
+
+        No replica can help while this node's own disk keeps it from confirming.
+        """
+        if not self._replication.markers.may_confirm:
+            return BACKPRESSURE_MS
+        return min(self._context.config.repl_timeout * 1000, self._cluster.outage.limit_ms)
+
+    def _end_hopeless_waits(self, waited_ms: int) -> None:
+        """Close the clients whose replies have been held for too long, or would only delay a shutdown."""
+        gates = self._context.gates
+        now_ms = self._context.keyspace.steady_ms
         # This primary has been cut off for so long that it acts as if it had been demoted.
-        if problem and self._cluster.outage.seems_replaced:
+        if gates.durability_problem and self._cluster.outage.seems_replaced:
             self._disconnect_waiting_clients()
         elif self.held.clients and now_ms >= self._cleaned_up_ms + CLEAN_UP_MS:
             self._cleaned_up_ms = now_ms
             self.held.forget_closed()
+            if waited_ms > self._cluster.outage.limit_ms or self._stops_without_replicas:
+                confirmed = self._stream.confirmed_sequence
+                self.disconnected_clients += self.held.give_up(confirmed, self._writes.may_include_pop_by)
+
+    @property
+    def _stops_without_replicas(self) -> bool:
+        """Whether this node is shutting down, and too few replicas run to confirm its last writes."""
+        gates = self._context.gates
+        if not (gates.pause.shutdown_until_ms and gates.cannot_confirm):
+            return False
+        running = sum(node.is_working for node in self._cluster.view.myself.replicas)
+        return running < self._context.config.cluster_durable_replicas
 
     def _is_stalled(self, waited_ms: int) -> bool:
         """Whether no waiting write has been confirmed for too long. Replicas that only lag do not count."""
@@ -311,6 +348,7 @@ class DurableMode:
         self.confirmations = None
         self._context.gates.sends_markers = False
         self._context.gates.confirmations_stalled = False
+        self._context.gates.shows_no_unconfirmed = None
         self._context.gates.marker_requests.clear()
         self._set_gates("", lacks_replicas=False, cannot_confirm=False)
 

@@ -6,10 +6,15 @@ it. `outgoing` lists the sessions whose output the event loop sends next.
 
 from __future__ import annotations
 
+import re
 from collections import deque
+from collections.abc import Callable
 
 from shoal.node.server.state.context import ServerContext
 from shoal.node.server.state.session import Session
+
+_STRING = re.compile(rb"\$\d")
+"""Matches every reply with an element, but no plain OK, number or null."""
 
 
 class HeldReplies:
@@ -72,10 +77,33 @@ class HeldReplies:
 
     def forget_closed(self) -> None:
         """Free the output of clients that are gone. No limit counts it any longer."""
-        if closed := [session for session in self.clients if session.id not in self._context.sessions]:
-            for session in closed:
+        self._forget([session for session in self.clients if session.id not in self._context.sessions])
+
+    def _forget(self, sessions: list[Session]) -> None:
+        if sessions:
+            for session in sessions:
                 del self.clients[session]
             self._queue = deque(piece for piece in self._queue if piece[1] in self.clients)
+
+    def give_up(self, confirmed: int, may_have_popped: Callable[[Session], bool]) -> int:
+        """Close the waiting clients that lose nothing but their replies by that, and return their number.
+
+        How it arises: a command has run, and then its shard has no write quorum for long, or the node stops.
+        Why it matters: the client would wait for ever. An error would claim that its command has failed.
+        The rule: the connection is closed, unless a reply may have an element that the client has popped.
+        If the pop is confirmed later, that reply is the only copy.
+        Why it is safe: the client learns nothing, and a closed connection acknowledges no write.
+        """
+        spared = {session for session in self.clients if session.out}
+        for sequence, session, out in self._queue:
+            is_due = sequence <= confirmed
+            if is_due or (may_have_popped(session) and _STRING.search(b"".join(out))):
+                spared.add(session)
+        sessions = [session for session in self.clients if session not in spared]
+        self._forget(sessions)
+        for session in sessions:
+            self._context.drop(session)
+        return len(sessions)
 
     def disconnect(self) -> int:
         """Close the waiting clients when this primary is or seems replaced, and return their number.

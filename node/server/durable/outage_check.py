@@ -4,10 +4,11 @@ How it arises: a primary in durable mode has too few replicas, or they have stop
 a new write would be held.
 Why it matters: a client that gives up on the reply to a pop has lost the element. And a worker that gets an
 error for a pop may exit. Each retry of any other write would run again.
-The rule: no write starts while it cannot be confirmed. A pop waits for as long as that lasts. Another write
-waits until absent replicas have had time to reconnect, and then gets NOREPLICAS. For stalled ones, it waits
-until `repl-timeout`. With `cluster-single-shard`, every command that could not be served waits at first
-(`delays_clients`), for up to a node timeout plus five seconds.
+The rule: no write starts while it cannot be confirmed. It waits until absent replicas have had time to
+reconnect, and then gets NOREPLICAS. It waits longer for stalled ones, and so does a pop. With
+`cluster-single-shard`, every command that could not be served waits at first (`delays_clients`).
+Why it ends: each of these waits lasts at most a node timeout plus five seconds (`Outage.limit_ms`). Only a
+command that blocks goes on waiting, until its own timeout.
 """
 
 from __future__ import annotations
@@ -30,7 +31,8 @@ def waits_for_outage(
     """Whether to postpone this command until the shard can serve or confirm it.
 
     Writes and linearizable reads wait while the replicas may only be reconnecting or slow. After that, only
-    pops do. On a proxy's connection (`is_link`), which clients may share, only blocking pops do.
+    pops do. In a long outage, and on a proxy's connection (`is_link`), only blocking pops do. Any other may
+    have the reads of the proxy's other clients behind it.
     """
     gates = context.gates
     cluster = context.cluster
@@ -43,8 +45,9 @@ def waits_for_outage(
         return False
     if not (gates.lacks_durable_replicas or gates.durability_problem):
         return True
-    if session.is_link and (session.transaction or timeout_of(entry, argv, session.now_ms) is None):
-        return False  # only a command that blocks is sure to have no other client's reads behind it
+    must_block = session.is_link or gates.has_long_outage
+    if must_block and (session.transaction or timeout_of(entry, argv, session.now_ms) is None):
+        return False
     return _has_pop(session, entry)
 
 

@@ -11,7 +11,7 @@ restarts (`runtime/disk/boot_note.py`).
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 
 from shoal.cluster.state.markers import Marker, Persistence, Term, parse_marker
 from shoal.node.resp.writer import encode_command
@@ -32,6 +32,12 @@ def marker_command(text: Marker | int) -> bytes:
     `runtime/native/quick_writes.pyx` writes the short form too.
     """
     return encode_command((b"REPLCONF", b"GETACK", PREFIX + str(text).encode()))
+
+
+def sequence_of(argv: Sequence[bytes]) -> int | None:
+    """Return the sequence number in one of this node's own `marker_command`s, or None for another command."""
+    is_marker = argv[0] == b"REPLCONF" and argv[-1].startswith(PREFIX)
+    return int(argv[-1].removeprefix(PREFIX).partition(b"/")[0]) if is_marker else None
 
 
 def confirms_a_marker(command: bytes) -> bool:

@@ -139,6 +139,10 @@ class Gates:
     """Whether its replicas are connected, but have confirmed none of the waiting writes for a second."""
     lacks_durable_replicas = False
     """Whether its replicas have had time to reconnect, and there are still too few."""
+    shows_no_unconfirmed: Callable[[CommandEntry, Arguments], bool] | None = None
+    """Set while writes have run that cannot be confirmed. Tells whether a command can show none of them."""
+    has_long_outage = False
+    """Whether a primary has been unable to serve or to confirm writes for longer than clients wait."""
 
     serves_any_slot = False
     """Whether this single shard owns all slots and none is moving, so that a command may span slots."""

@@ -1,4 +1,4 @@
-"""Durable mode without enough replicas: replies wait, and no pop starts."""
+"""Durable mode without enough replicas: no write starts, other keys can be read, and waits end."""
 
 import pytest
 
@@ -15,7 +15,8 @@ from tests.sim.durable.durable_shard import (
 )
 from tests.sim.nodes.cluster import NODE_TIMEOUT_MS
 
-LONG_MS = 3 * (NODE_TIMEOUT_MS + GRACE_MS)
+LIMIT_MS = NODE_TIMEOUT_MS + GRACE_MS
+LONG_MS = 3 * LIMIT_MS
 JOBS, SCORES, STREAM, EMPTY = (f"{{{KEY}}}{name}" for name in ("jobs", "scores", "stream", "empty"))
 READ_GROUP = ("XREADGROUP", "GROUP", "group", "worker")
 
@@ -37,7 +38,7 @@ def pop_and_lose_replica(cluster, primary, replica):
     return worker
 
 
-def test_a_held_reply_outlasts_every_timeout():
+def test_the_held_reply_of_a_pop_outlasts_every_timeout():
     cluster, primary, replica = shard_with_jobs(repl_timeout=2, timeout=1)
     worker = pop_and_lose_replica(cluster, primary, replica)
     cluster.run(LONG_MS)
@@ -45,6 +46,101 @@ def test_a_held_reply_outlasts_every_timeout():
     replica.start()
     cluster.run_until(lambda: worker.replies, "the pop is confirmed")
     assert worker.replies == ["job"]
+
+
+@pytest.mark.parametrize(
+    "commands",
+    [
+        [("RPOP", JOBS), ("SET", KEY, "x")],
+        [("MULTI",), ("ZPOPMIN", SCORES), ("EXEC",)],
+        [("EVAL", "return redis.call('lpop', KEYS[1])", 1, JOBS)],
+        [("SPOP", KEY)],
+        [(*READ_GROUP, "NOACK", "STREAMS", STREAM, ">")],
+        [("BLPOP", EMPTY, 0)],
+    ],
+)
+def test_only_the_client_that_has_taken_an_element_waits_beyond_the_limit(commands):
+    cluster, primary, replica = shard_with_jobs()
+    cluster.ask(primary, "SADD", KEY, "job")
+    replica.pause()
+    worker = send(cluster, primary, *commands)
+    others = [send(cluster, primary, each) for each in [("RPUSH", EMPTY, "job"), ("KEYS", "*")]]
+    replica.kill()
+    cluster.run(LIMIT_MS)
+    assert [(each.replies, each.socket.is_open) for each in others] == [([], False)] * 2
+    replica.start()
+    cluster.run_until(lambda: len(worker.replies) == len(commands), "the pop is confirmed")
+    assert "'job'" in str(worker.replies)
+
+
+@pytest.mark.parametrize("is_killed", [False, True])
+def test_every_other_wait_ends_within_the_limit(is_killed):
+    cluster, primary, replica = shard_with_jobs(repl_timeout=60)
+    cut_replication(cluster, primary, replica)
+    started = send(cluster, primary, ("SET", KEY, "x"), ("GET", KEY))
+    if is_killed:
+        replica.kill()
+    cluster.run(1200)
+    waiting = [send(cluster, primary, each) for each in [("SET", KEY, "y"), ("LPOP", JOBS)]]
+    assert "durable_status:unconfirmed" in cluster.ask(primary, "INFO", "replication")
+    cluster.run(LIMIT_MS)
+    assert (started.replies, started.socket.is_open) == ([], False)
+    assert [str(each.replies[0]).split()[0] for each in waiting] == ["CLUSTERDOWN"] * 2
+
+
+def test_a_shutdown_does_not_wait_for_an_absent_replica_to_confirm_another_write():
+    cluster, primary, replica = shard_with_jobs()
+    replica.pause()
+    writer = send(cluster, primary, ("SET", KEY, "x"), ("GET", KEY))
+    replica.kill()
+    primary.terminate()
+    cluster.run(1000)
+    assert not primary.is_alive and writer.replies == []
+
+
+@pytest.mark.parametrize(
+    ("write", "changed"),
+    [
+        (("SET", KEY, "x"), {KEY}),
+        (("LMOVE", JOBS, EMPTY, "LEFT", "LEFT"), {JOBS, EMPTY}),
+        (("SORT", JOBS, "ALPHA", "STORE", EMPTY), {JOBS, EMPTY}),
+        (("EVAL", f"redis.call('del', '{SCORES}')", 1, KEY), {SCORES}),
+        (("DEL", KEY), set()),
+        (("FLUSHALL",), {KEY, JOBS, SCORES, EMPTY}),
+    ],
+)
+def test_the_keys_that_no_unconfirmed_write_has_changed_stay_readable(write, changed):
+    cluster, primary, replica = shard_with_jobs()
+    replica.pause()
+    send(cluster, primary, write)
+    replica.kill()
+    cluster.run(1500)
+    keys = [KEY, JOBS, SCORES, EMPTY]
+    replies = cluster.ask_all(primary, [("EXISTS", key) for key in keys])
+    assert {key for key, reply in zip(keys, replies, strict=True) if "CLUSTERDOWN" in str(reply)} == changed
+    for read in [("KEYS", "*"), ("EVAL_RO", "return 1", 1, STREAM), ("SORT_RO", JOBS, "ALPHA")]:
+        assert "CLUSTERDOWN" in str(cluster.ask_all(primary, [read]))
+
+
+def test_a_read_of_a_changed_key_waits_behind_a_read_of_another():
+    cluster, primary, replica = shard_with_jobs()
+    cut_replication(cluster, primary, replica)
+    send(cluster, primary, ("SET", KEY, "x"))
+    cluster.run(1200)
+    reader = send(cluster, primary, ("LLEN", JOBS))
+    reader.send(("LLEN", JOBS), ("GET", KEY), ("LLEN", JOBS))
+    cluster.run(500)
+    assert reader.replies == [1]
+    cluster.network.heal()
+    cluster.run_until(lambda: reader.replies == [1, 1, "x", 1], "the write is confirmed")
+
+
+def test_a_successor_serves_no_key_before_its_first_confirmation():
+    cluster, primary, replica = shard_with_jobs()
+    primary.kill()
+    cluster.run_until(lambda: replica.server.is_primary, "a failover")
+    cluster.run(1500)
+    assert "CLUSTERDOWN" in str(cluster.ask_all(replica, [("LLEN", JOBS)]))
 
 
 def test_a_shutdown_waits_for_the_replica_that_a_held_reply_needs():
@@ -95,7 +191,7 @@ def test_a_pop_does_not_start_without_a_replica(commands):
     cluster.run(20)
     changes = primary.server.keyspace.changes
     worker.send(commands[-1])
-    cluster.run(LONG_MS)
+    cluster.run(LONG_MS if commands[-1][0] == "BRPOP" else LIMIT_MS - 1000)
     assert primary.server.keyspace.changes == changes and len(worker.replies) == len(commands) - 1
     replica.start()
     cluster.run_until(lambda: len(worker.replies) == len(commands), "the pop runs")

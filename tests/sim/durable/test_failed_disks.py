@@ -48,6 +48,21 @@ def test_nothing_is_confirmed_while_a_wrong_boot_note_could_outlast_the_node(rol
     cluster.run_until(lambda: writer.replies == ["OK"], "the write is confirmed")
 
 
+@pytest.mark.parametrize(("error", "mount_id"), [(errno.EACCES, "1"), (errno.EROFS, "")])
+def test_a_shard_whose_disks_confirm_nothing_serves_other_keys_and_refuses_writes(error, mount_id):
+    cluster, primary, replica = durable_cluster(1, **EVERYSEC)
+    cluster.ask(primary, "SET", KEY, "confirmed")
+    for node in (primary, replica):
+        node.process.runtime._boot_note._mount_id = mount_id
+        node.storage.error = error
+    first = send(cluster, primary, ("SET", f"{{{KEY}}}first", "x"))
+    cluster.run(1200)
+    read, write = send(cluster, primary, ("GET", KEY), ("SET", KEY, "x")).replies
+    assert read == "confirmed" and str(write).startswith("CLUSTERDOWN")
+    cluster.run(cluster.nodes[0].cluster.outage.limit_ms)
+    assert (first.replies, first.socket.is_open) == ([], False)
+
+
 def test_appendfsync_always_does_not_end_a_node_whose_aof_already_lacks_writes():
     cluster, primary, replica = durable_cluster(1, **EVERYSEC)
     replica.storage.free_bytes = 0

@@ -5,6 +5,7 @@ from __future__ import annotations
 import hiredis
 import pytest
 
+from tests.sim.durable.durable_shard import send
 from tests.sim.nodes.cluster import Cluster
 from tests.sim.nodes.node import Node
 from tests.sim.single_shard.shard import wait_until_all_vote
@@ -28,6 +29,20 @@ def test_a_successor_confirms_writes_a_few_round_trips_after_each_kill(seed):
         assert cluster.ask(wait_for_successor(cluster), "INCR", "count") == count
         assert cluster.scheduler.now - killed_ms < 150
         primary.start()
+
+
+def test_a_single_shard_serves_the_keys_that_its_unconfirmed_write_has_not_changed():
+    cluster = Cluster(0, (1, 0), (16384, 0), cluster_single_shard=True, **DIRECTIVES)
+    primary, replica, _ = cluster.nodes
+    wait_until_all_vote(cluster)
+    cluster.ask(primary, "SET", "old", "confirmed")
+    replica.pause()
+    send(cluster, primary, ("SET", "new", "unconfirmed"))
+    replica.kill()
+    for wait_ms in (2000, 20_000):
+        cluster.run(wait_ms)
+        assert send(cluster, primary, ("GET", "old")).replies == ["confirmed"]
+        assert send(cluster, primary, ("GET", "new")).replies == []
 
 
 def test_with_a_witness_the_replica_keeps_every_write_and_waits_for_a_second_copy():

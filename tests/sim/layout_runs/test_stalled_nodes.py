@@ -371,7 +371,7 @@ def test_a_stall_is_still_reported_when_the_stalled_link_closes():
 def test_retries_do_not_run_while_confirmations_stall():
     fleet, primary, replica = start(spare_count=0)
     repair = gray_faults.break_link(primary, replica, PORT)
-    for _ in range(8):
+    for _ in range(5):
         client = fleet.connect(primary)
         client.send(("INCR", KEY))
         fleet.run(1300)

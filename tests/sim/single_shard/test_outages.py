@@ -102,7 +102,8 @@ def test_a_long_outage_closes_all_connections_of_an_application_together() -> No
 
     worker = shard.open(shard.primary)
     assert worker("BRPOP", "jobs", 1) is None
-    worker.send("LPOP", "jobs")
+    assert shard.open(shard.primary)("LPOP", "jobs") is CLOSED
+    worker.send("BRPOP", "jobs", 1)
     replica.start()
     assert worker.receive() is None
 
