@@ -128,7 +128,9 @@ GATES = (
          when=lambda g: g.is_durable, script=None,
          client=lambda c: c.skips_confirmation or c.has_silent_command or c.reply_mode is not ReplyMode.ON),
     Gate("data in doubt", ALL, GateChecks.check_durable,
-         when=lambda g: conditions.IN_DOUBT.when(g) or g.shows_no_unconfirmed, script=None),
+         when=conditions.IN_DOUBT.when, script=None),
+    Gate("read beside unconfirmed writes", having(Flag.READONLY), GateChecks.check_durable,
+         when=lambda g: g.shows_no_unconfirmed, script=None, closes_exec=False),
 
     Gate(SLOT, lambda command: command.uses_database or command.writes_any_key, GateChecks.check_slot,
          when=lambda g: g.served, script=InScript(ScriptChecks.check_slots), is_compiled=True),
