@@ -199,7 +199,7 @@ class LayoutRewritten:
 class ReplicaAhead:
     """A replica has newer data than the files from which this primary has started.
 
-    `stamp` is the config epoch and the time that were saved with the replica's data.
+    `stamp` is the config epoch and the time that were saved with the replica's data, or zeros.
     """
 
     node: str

@@ -27,6 +27,8 @@ class FeignedFailure:
     """The open links on which we have sent FAIL about ourselves."""
     newer: dict[str, tuple[int, int]] = field(default_factory=dict)
     """If our files are only old: for each replica that is ahead of them, its data's config epoch and time."""
+    ask_at_ms: int = 0
+    """When to ask the best of those to take over."""
     has_warned: bool = False
     """Whether the log has asked an operator to step in."""
 

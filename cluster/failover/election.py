@@ -14,7 +14,7 @@ from shoal.cluster.failover import saved_writes, successors, unsaved_win, volati
 from shoal.cluster.failover.context import FailoverContext
 from shoal.cluster.health import copy_status, data_age, leader, records, replica_progress
 from shoal.cluster.health.copy_status import CopyStatus, Takeover
-from shoal.cluster.membership import pings
+from shoal.cluster.membership import failure_detection, pings
 from shoal.cluster.slot_owners import (
     dropped_slots,
     epochs,
@@ -49,6 +49,8 @@ def advance(context: FailoverContext) -> None:
     reach its durable shard. It is not marked FAIL, so the request is forced, as in a manual failover.
     """
     primary = context.myself.primary
+    if primary is not None and saved_writes.is_primary_back(context, primary):
+        _leave_role_to(context, primary)
     manual = context.manual
     # Check the deadline here instead of in the next tick. A process that was suspended reads its queued votes
     # first, and by then the primary may be accepting writes again.
@@ -84,6 +86,7 @@ def advance(context: FailoverContext) -> None:
             election.votes.clear()
             _request_votes(context, primary, is_manual or is_primary_stale)
         elif saved_writes.must_save_first(context, primary):
+            election.awaits_save = True
             context.emit(SaveSnapshot())
         else:
             _win(context, primary, epoch)
@@ -153,6 +156,14 @@ def give_up(context: Context) -> None:
     if not context.manual.is_forced:
         context.end_manual_failover()
         context.election = Election()
+
+
+def _leave_role_to(context: Context, primary: Node) -> None:
+    """Drop our votes, and the FAIL flag for which we would ask again."""
+    context.end_manual_failover()
+    context.election = Election()
+    if primary.is_failing:
+        failure_detection.mark_recovered(context, primary)
 
 
 def reconsider(context: Context, record: ShardRecord) -> None:

@@ -11,8 +11,9 @@ The rule:
   And once a replica reports a greater offset than its own, it sends a FAIL message about
   itself, which needs no majority. It first waits for all replicas to report, so that the best one wins.
 - A replica whose primary has sent that FAIL runs for election however old its data is.
-- With old data, the feigning begins when a replica shows a later stamp, and the primary names its successor.
-  Stamps order copies across restarts (see `stamps.py` in the server).
+- With old data, the feigning begins when a replica's PSYNC shows that it is ahead, and the primary names its
+  successor. After a crash, the ancestry shows that. With a layout, so does a later stamp (see `stamps.py` in
+  the server), even after a clean stop.
 - The feigning ends when every replica has reported that it has nothing to save.
 - A primary that was empty at its clean stop has lost nothing. It feigns failure only if its whole folder is
   old, which a later shard record shows, or the greater offset of a replica that keeps no records.
@@ -24,6 +25,7 @@ Why it ends: if no replica with data has been heard for three node timeouts plus
 primary gives up. It may have been cut off itself, so it refuses PSYNC until it has reached a majority
 (`view.refuses_psync`). If a replica with data has turned up by then, it feigns failure again. A replica
 that returns later saves its data aside before it syncs (see `last_copy.py` in the server).
+A primary with old data could serve, as it would in Redis. Without a layout, it gives up after a node timeout.
 With a layout, only `cluster-allow-data-loss` gives up data. Without it, the primary answers pings again, but
 serves neither keys nor PSYNC until each replica has reported, is forgotten or has a new node in its place.
 It need not wait if its AOF shows that the keys were deleted.
@@ -38,7 +40,7 @@ know the primary's address, so it also sends them probes, which are PINGs under 
 
 from __future__ import annotations
 
-from shoal.cluster.bus.messages import Fail
+from shoal.cluster.bus.messages import Fail, MessageFlag
 from shoal.cluster.effects import Level
 from shoal.cluster.failover import volatile_nodes
 from shoal.cluster.failover.context import FailoverContext, FeignedFailure
@@ -56,6 +58,8 @@ GRACE_TIMEOUTS = 3
 QUIET_TIMEOUTS = 2
 STAMPS_MS = 1200
 """Within this time, each running replica tries to sync, and so shows its stamp."""
+ASK_EVERY_MS = 500
+"""A successor's link may break, and its save may outlast `cluster-manual-failover-timeout`."""
 
 
 def start(context: FailoverContext) -> None:
@@ -88,15 +92,20 @@ def _could_wipe_replicas(context: Context) -> bool:
 
 
 def yield_to(context: FailoverContext, node_id: str, stamp: tuple[int, int]) -> None:
-    """Feign failure, because a replica has shown newer data than our files have.
-
-    Files that are older than a replica's data count like none (see `stamps.py` in the server).
-    """
-    if context.view.nodes.get(node_id) not in context.myself.replicas:
+    """Feign failure, because a replica has shown newer data than our files have."""
+    replica = context.view.nodes.get(node_id)
+    if replica not in context.myself.replicas:
         return  # it tries again, and we meet it meanwhile
     if not context.view.feigns_failure:
+        has_given_up = bool(context.feigned_failure.since_ms) and _may_serve_old_data(context)
+        if has_given_up or replica.nofailover or not context.myself.owns_slots:
+            return
         _start_feigning(context, f"came back with older data than {node_id} has")
     context.feigned_failure.newer[node_id] = stamp
+
+
+def _may_serve_old_data(context: Context) -> bool:
+    return not (context.dataset.is_empty() or context.view.is_self_managing)
 
 
 def _start_feigning(context: FailoverContext, reason: str) -> None:
@@ -240,13 +249,15 @@ def _continue_feigning(context: FailoverContext) -> None:
     holders = _replicas_with_data(context)
     have_all_reported = not _unheard_replicas(context)
     heard_ms = _last_heard_ms(holders)
-    is_overdue = context.now_ms >= context.feigned_failure.since_ms + _grace_ms(context)
+    waited_ms = context.now_ms - context.feigned_failure.since_ms
+    is_overdue = waited_ms >= _grace_ms(context)
+    resumes_with_old_data = _may_serve_old_data(context) and waited_ms >= context.settings.node_timeout_ms
     # No replica runs for election once other shards have all our slots.
     expects_takeover = context.myself.owns_slots and context.now_ms < heard_ms + _grace_ms(context)
     has_nothing_to_save = have_all_reported and not holders
     if has_nothing_to_save and _possible_holders(context) == context.myself.replicas:
         _stop_feigning(context)
-    elif has_nothing_to_save or (is_overdue and not expects_takeover):
+    elif has_nothing_to_save or resumes_with_old_data or (is_overdue and not expects_takeover):
         _stop_feigning(context)
         context.view.refuses_psync = True
         context.awaits_majority = True
@@ -322,11 +333,10 @@ def _name_successor(context: FailoverContext) -> None:
         return
     best = max(ahead, key=lambda node: (state.newer[node.id], node.replication_offset))
     link = context.view.links.get(best.connection.inbound_link)
-    has_asked = bool(state.declared_on & context.view.links.keys())
-    if link is not None and not has_asked:
-        state.declared_on = frozenset([link.id])
+    if link is not None and context.now_ms >= state.ask_at_ms:
+        state.ask_at_ms = context.now_ms + ASK_EVERY_MS
         request = reports.message_about(context, MessageKind.TAKE_OVER, me)
-        for message in (Fail(context.header(), me.id), request):
+        for message in (Fail(context.header(MessageFlag.FORCE_ACK), me.id), request):
             context.send(link, message, even_if_feigning=True)
 
 

@@ -1,4 +1,4 @@
-"""A fast failover keeps on a disk what the primary had in its snapshot.
+"""A failover that Redis would not make keeps on a disk what the primary had in its snapshot.
 
 How it arises: a primary saves a snapshot and crashes. Its replica may lack writes of that file, or have them
 only in memory, and crash too.
@@ -7,8 +7,9 @@ successor that has lost them.
 The rule:
 - A primary moves its shard's record to the position of each snapshot. The voters pass that on to a replica
   that was cut off, ahead of the failure reports that it needs.
-- An early winner whose own files do not cover the record holds its votes until it has saved. If the primary
-  restarts meanwhile, it takes over at once, because a full sync would cost it all newer writes.
+- An early winner whose own files do not cover the record holds its votes until it has saved. So does the
+  replica to which a primary with old data yields (see empty_restart.py). Either drops its votes if the
+  primary answers again. A primary that has restarted then yields, if the replica has newer writes.
 - A primary that is cut off can tell nobody. So its permission to replace it early is a *failover lease*,
   which lasts a node timeout from each ping that it has answered. It reports a save as complete only once its
   replicas or enough voters have the record, or the leases have expired.
@@ -74,10 +75,20 @@ def may_have_missed_snapshot(context: Context, primary: Node) -> bool:
 
 
 def must_save_first(context: Context, primary: Node) -> bool:
-    """Whether a replica that has won before the node timeout must save before it takes over."""
-    is_down = not (primary.connected or primary.connection.inbound_link in context.view.links)
-    is_early = primary.failure.is_in_restart_grace and is_down and not context.manual.active
+    """Whether a winner must save before it takes over, because Redis would have kept its primary."""
+    if primary.failure.is_self_declared:
+        has_old_data = primary.replication_offset > 0 and not context.is_durable
+        has_time = context.now_ms < context.election.requested_ms + context.settings.node_timeout_ms
+        return has_old_data and has_time and not context.has_current_files
+    is_early = primary.failure.is_in_restart_grace and not context.manual.active
     return is_early and context.settings.fast_failover == "auto" and _are_files_behind(context, primary)
+
+
+def is_primary_back(context: Context, primary: Node) -> bool:
+    """Whether our primary has answered a ping while we held our votes to save."""
+    election = context.election
+    link = primary.link
+    return election.awaits_save and link is not None and link.answers_ping_after(election.requested_ms)
 
 
 def must_save_as_successor(context: Context, primary: Node) -> bool:

@@ -215,10 +215,14 @@ def fail_if_quorum(context: Context, node: Node) -> None:
 def receive_fail(context: Context, sender: Node, header: Header, node_id: str) -> None:
     """Accept a FAIL message, unless it is about this node or outdated.
 
-    A primary sends FAIL about itself to be replaced, after a restart with no or old data.
+    A primary sends FAIL about itself to be replaced, after a restart with no or old data. With FORCE_ACK, it
+    has chosen us for a forced failover. That needs no FAIL flag, which would stop the other shards too.
     """
     node = context.view.nodes.get(node_id)
-    sender.failure.is_self_declared |= node is sender
+    if node is sender:
+        sender.failure.is_self_declared = True
+        if MessageFlag.FORCE_ACK in header.message_flags:
+            return
     if node is None or node.is_myself or node.fail or _is_outdated(context, node, header):
         return
     context.log(Level.NOTICE, f"FAIL message received from {name_of(sender)} about {name_of(node)}")

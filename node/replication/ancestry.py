@@ -97,6 +97,15 @@ def is_behind(ours: Sequence[Segment], theirs: Sequence[Segment], their_writes: 
     return sum(end > our_part.end for end in known_ends) + their_part.tail > our_part.tail
 
 
+def is_contained(ours: Sequence[Segment], theirs: Sequence[Segment], their_writes: LastWrites) -> bool:
+    """Whether their copy certainly has all our writes."""
+    fork = find_fork(ours, theirs)
+    if fork is None:
+        return False
+    index, their_part = fork
+    return compare(ours[index:], their_part, their_writes, lambda replid, start, end: None) is None
+
+
 def compare(
     ours: Sequence[Segment], theirs: Segment, last_writes: LastWrites, list_writes: ListWrites
 ) -> Loss | None:

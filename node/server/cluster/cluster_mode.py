@@ -250,8 +250,8 @@ class ClusterMode:
         """After a restart, delay serving while a replica is still loading data that may be newer."""
         if self.loading_replicas is None:
             return
-        # `may_yield`: this primary has only the data of its files, so a replica with newer data may lead.
-        may_wait = self._replication.stamps.may_yield and not self.view.state_ok
+        may_yield = self._replication.may_lack_writes() or self._replication.stamps.may_yield
+        may_wait = may_yield and not self.view.state_ok
         unheard = [
             node for node in self.view.myself.replicas if may_wait and not node.contact.data_received_ms
         ]

@@ -113,5 +113,6 @@ def save_soon(context: ServerContext) -> None:
         return
     context.arbiter.schedule(DatasetJob.SCHEDULED_SAVE)
     # After a failure, the tick paces the attempts.
-    if context.gates.last_save_ok and not context.disk_watch.is_hung:
+    may_save = context.gates.last_save_ok and not context.disk_watch.is_hung
+    if may_save and not context.arbiter.is_starting(DatasetJob.SCHEDULED_SAVE):
         context.arbiter.ask(Request(DatasetJob.SCHEDULED_SAVE))

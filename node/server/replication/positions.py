@@ -27,6 +27,7 @@ from shoal.node.replication.ancestry import (
     format_last_writes,
     format_segments,
     is_behind,
+    is_contained,
     parse_last_writes,
     parse_segments,
 )
@@ -49,6 +50,12 @@ RECORD_EVERY_MS = 5000
 MAX_ROUTINE_SCAN_BYTES = 32 * 1024
 MAX_SCAN_BYTES = 1 << 20
 """Parsing more of the backlog would stall the node."""
+
+
+def _parse_offer(offer: bytes) -> tuple[list[Segment], LastWrites]:
+    """The reverse of `Positions.offer`."""
+    ancestry, _, last_writes = offer.partition(b"/")
+    return parse_segments(ancestry), parse_last_writes(last_writes)
 
 
 class LoadedAncestry:
@@ -332,7 +339,7 @@ class Positions:
             return None
         return find_writes(backlog.read_from(start + 1, end - start), start)
 
-    # --- an emptied primary and its replicas (see `shoal.cluster.failover.empty_restart`) ----------
+    # --- a restarted primary and its replicas (see `shoal.cluster.failover.empty_restart`) ---------
 
     def offer(self) -> bytes:
         """Return the ancestry and the latest writes, which a replica shows before PSYNC."""
@@ -346,9 +353,15 @@ class Positions:
         A primary that may have restarted with less data asks this, because it must not overwrite a newer
         copy.
         """
-        ancestry, _, last_writes = offer.partition(b"/")
-        theirs = parse_segments(ancestry) or [Segment(replid, offset, written=offset)]
-        self._is_behind[replica_id] = is_behind(self.segments(), theirs, parse_last_writes(last_writes))
+        theirs, last_writes = _parse_offer(offer)
+        theirs = theirs or [Segment(replid, offset, written=offset)]
+        self._is_behind[replica_id] = is_behind(self.segments(), theirs, last_writes)
+
+    def is_superseded_by(self, offer: bytes) -> bool:
+        """Whether a replica's `offer` has all our writes, and later ones."""
+        ours = self.segments()
+        theirs, last_writes = _parse_offer(offer)
+        return is_contained(ours, theirs, last_writes) and is_behind(ours, theirs, last_writes)
 
     def has_compared(self, replica_id: str) -> bool:
         return replica_id in self._is_behind

@@ -51,7 +51,10 @@ def _has_address_of(replica: Replica, node: Node) -> bool:
 
 
 class PsyncServer:
-    """Manages replicas from their first REPLCONF until they disconnect."""
+    """Manages replicas from their first REPLCONF until they disconnect.
+
+    `may_lack_writes` says whether this node has only the files that a crash has left.
+    """
 
     def __init__(
         self,
@@ -60,12 +63,14 @@ class PsyncServer:
         full_sync: FullSyncSender,
         stamps: Stamps,
         positions: Positions,
+        may_lack_writes: Callable[[], bool],
     ) -> None:
         self._context = context
         self._stream = stream
         self._full_sync = full_sync
         self._stamps = stamps
         self._positions = positions
+        self._may_lack_writes = may_lack_writes
         self.tell_cluster: Callable[[ReplicaAhead | SyncRefused], None] = lambda event: None
         self._by_session_id: dict[int, Replica] = {}
         self._last_ping_ms = context.keyspace.steady_ms
@@ -91,6 +96,8 @@ class PsyncServer:
         """Start a partial resync at `offset` if possible, otherwise a full sync."""
         replica = self.replica_of(session)
         history = self._stream.history
+        if replid != "?":  # or the replica does not vouch for its data
+            self._yield_if_behind(replica)
         self._compare_with(replica, replid, offset - 1)
         self._check_can_serve(replica)
         self._stamps.advance()  # a snapshot must show it if this node has gone on from older files
@@ -130,6 +137,12 @@ class PsyncServer:
         self._check_can_serve(replica)
         replica.speaks_psync = False
         self._begin_full_sync(replica)
+
+    def _yield_if_behind(self, replica: Replica) -> None:
+        """After a crash, tell the cluster if a member has all our writes and more. It then refuses PSYNC."""
+        if replica.node_id and self._may_lack_writes() and self._positions.is_superseded_by(replica.ancestry):
+            require_member(self._context, replica.session, "NOMASTERLINK")
+            self.tell_cluster(ReplicaAhead(replica.node_id, replica.timeline.stamp or (0, 0)))
 
     def _compare_with(self, replica: Replica, replid: str, offset: int) -> None:
         """While this primary refuses PSYNC, note whether a member has newer data than its files."""

@@ -94,7 +94,9 @@ class Replication:
         self.lost_writes = LostWrites(context, self.history, self.positions)
         self.last_copy = LastCopy(context, self.history, self.lost_writes)
         self.full_sync = FullSyncSender(context, stream, aof)
-        self.psync_server = PsyncServer(context, stream, self.full_sync, self.stamps, self.positions)
+        self.psync_server = PsyncServer(
+            context, stream, self.full_sync, self.stamps, self.positions, self.may_lack_writes
+        )
         self.failover = CoordinatedFailover(
             context, stream, blocked, self.follow_primary, self.become_primary
         )
@@ -154,6 +156,16 @@ class Replication:
             return False
         durable = cluster.durable_state
         return not self.stamps.may_yield if durable is None else durable.leading is not None
+
+    def may_lack_writes(self) -> bool:
+        """Whether this node has only the keys that a crash has left in its files, and has not served them.
+
+        A placed snapshot is meant to replace the shard's data. Durable mode goes by its terms.
+        """
+        context = self._context
+        if context.has_served or context.gates.is_durable or self.last_copy.has_placed_data:
+            return False
+        return not self.is_restart_clean and bool(len(context.keyspace))
 
     def due_ms(self) -> int:
         """NOW while a full sync or a catch-up is running, so that `advance` is called in every turn."""
