@@ -55,10 +55,9 @@ def is_snapshot_known(context: Context, taken_ms: int, now_ms: int) -> bool:
     def may_have_missed_it(node: Node) -> bool:
         return not node.is_myself and node.contact.answered_ping_ms < taken_ms
 
-    # A replica that has timed out or exited has no lease. Such a voter may still vote.
-    holders = [
-        node for node in context.myself.replicas if not (node.is_failing or node.connection.is_refused)
-    ]
+    # A replica that has timed out or closed its links has no lease. Such a voter may still vote.
+    replicas = context.myself.replicas
+    holders = [node for node in replicas if context.view.has_live_link(node) and not node.is_failing]
     has_uninformed_replica = any(map(may_have_missed_it, holders))
     return not (has_uninformed_replica and context.view.is_majority_where(may_have_missed_it))
 

@@ -79,7 +79,7 @@ class FinalSnapshot:
         self._start(lambda: self._write(save))
 
     async def _write(self, save: SnapshotFile) -> None:
-        is_saved = await self._saver.run(save, None, is_last=True)
+        is_saved = await self._saver.run(save, None)
         if save is not self._save:
             return
         if is_saved:

@@ -116,7 +116,7 @@ class RdbSaver:
         if hint := data_hint(self.server.keyspace):
             self.log.notice(hint)
 
-    async def run(self, save: SnapshotFile, waiting: Session | None, *, is_last: bool = False) -> bool:
+    async def run(self, save: SnapshotFile, waiting: Session | None) -> bool:
         """Write the snapshot and reply to `waiting`. Returns False if it failed or was aborted."""
         reply: Reply = CommandError(GIVEN_UP)
         try:
@@ -129,8 +129,7 @@ class RdbSaver:
                 await self.disk.sync_directory_in_background(self.target.parent)
             if self._running is save:
                 self._record_file(self.target, self._ancestry_at_start)
-                if not is_last:  # a shutdown has its own wait for the replicas
-                    await self._await_announcement(save)
+                await self._await_announcement(save)
             if self._running is save:
                 reply = OK
                 self._end()

@@ -126,16 +126,24 @@ def test_a_voter_that_has_timed_out_does_not_count_as_informed_of_a_save():
     assert primary.server.rdb.saves == saves + 1
 
 
-def test_a_snapshot_that_was_saved_in_a_partition_survives_a_crash():
+def save_and_crash(cluster, primary):
+    assert cluster.ask(primary, "SAVE") == "OK"
+    primary.kill()
+
+
+@pytest.mark.parametrize("save_and_exit", [save_and_crash, shut_down])
+def test_a_snapshot_that_was_saved_in_a_partition_survives_the_exit(save_and_exit):
     cluster, primary, _ = start()
+    cluster.ask(primary, "CONFIG", "SET", "shutdown-timeout", 0)
     others = cluster.nodes[1:]
     for node in others:
         node.pause()
     cluster.network.cut([primary.host], [node.host for node in others])
-    assert cluster.ask_all(primary, [("SET", KEY, "new"), ("SAVE",)]) == ["OK", "OK"]
-    for socket in cluster.network.sockets_of(primary.host):
-        socket.reset()
-    primary.kill()
+    assert cluster.ask(primary, "SET", KEY, "new") == "OK"
+    sockets = list(cluster.network.sockets_of(primary.host))
+    save_and_exit(cluster, primary)
+    for socket in sockets:
+        socket.reset()  # what the process has not sent is gone
     cluster.network.heal()
     for node in others:
         node.resume()
