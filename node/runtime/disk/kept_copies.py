@@ -25,7 +25,7 @@ from shoal.node.server.config.config import Config
 from shoal.node.server.replication.auxiliary_fields import basic_fields
 from shoal.node.server.replication.provenance import provenance_fields
 from shoal.node.server.server import Server
-from shoal.node.server.state.effects import KeepDataset
+from shoal.node.server.state.effects import KeepDataset, Need
 
 NO_PLACE = (errno.EEXIST, errno.EROFS, errno.EACCES, errno.EPERM)
 """The errors that are no fault of the disk: all names are taken, or the node may not write there."""
@@ -90,7 +90,7 @@ class KeptCopies:
         slots = None if request.slots is None else list(slots_of(request.slots))
         keys = self._count_keys(slots)
         try:
-            path = self._free_path()
+            path = self._free_path(request.need)
             file = self._open(slots)
         except OSError as error:
             self._failed(request, keys, error)
@@ -103,13 +103,14 @@ class KeptCopies:
             return len(keyspace)
         return sum(sum(map(database.count_belonging, slots)) for database in keyspace.databases if database)
 
-    def _free_path(self) -> Path:
-        """Return the first name for a copy that is not taken. Raises OSError if all are."""
+    def _free_path(self, need: Need) -> Path:
+        """Return the first name for a copy that is not taken. Raises OSError if none is left for it."""
         self.find()
-        for path in self._paths:
-            if not self._disk.exists(path):
-                return path
-        raise OSError(errno.EEXIST, f"it has {len(self._paths)} copies already")
+        free = [path for path in self._paths if not self._disk.exists(path)]
+        reserved = 1 if need is Need.BEST_EFFORT else 0
+        if len(free) <= reserved:
+            raise OSError(errno.EEXIST, f"it has {len(self._paths) - len(free)} copies already")
+        return free[0]
 
     def _open(self, slots: list[int] | None) -> SnapshotFile:
         """Take a snapshot of the dataset or of some slots, and start its file's writer. Raises OSError."""
@@ -173,7 +174,8 @@ class KeptCopies:
         """Report why there is no copy. The keys may go only if it was optional and had no place."""
         folder = self._server.config.dir
         reason = f"cannot keep its {_describe(request, keys)} aside in {folder}: {error.strerror or error}"
-        may_go_on = request.is_optional and error.errno in NO_PLACE
+        has_no_place = error.errno in NO_PLACE
+        may_go_on = request.need is Need.BEST_EFFORT or (request.need is Need.OPTIONAL and has_no_place)
         if request.relation is None:
             cause = f"{DRAINED if request.slots is None else MIGRATED} It"
             ending = f" {UNTIL_FIXED}" if request.slots is None else "."  # a takeover does not try again
@@ -182,6 +184,6 @@ class KeptCopies:
             cause = f"The primary's data is {request.relation} this replica's, which"
             outcome = "The full sync deletes them." if may_go_on else f"It does not sync {UNTIL_FIXED}"
         self._log.warning(f"{cause} {reason}. {outcome}")
-        kind = Kind.REPLICATION if error.errno in NO_PLACE else Kind.DISK
+        kind = Kind.REPLICATION if has_no_place else Kind.DISK
         self._server.context.record(kind, reason, tags=error_tags(reason))
         self._server.replication.end_keeping(may_go_on=may_go_on)

@@ -18,6 +18,8 @@ The rule:
 - So are placed data, from a snapshot that an operator has put into this node's folder, unless the primary's
   are the same. They become the shard's once this node serves them (see placed_snapshot.py in the runtime).
 - If the file cannot be written, the replica keeps its data, drops the link and tries again.
+- Any other dataset is saved if its files have writes that the primary lacks, as after an ordinary failover.
+  Redis deletes those. They are not worth a shard without a replica, so the sync goes on if that save fails.
 - A node whose shard was drained in its absence also saves its keys before it deletes them, unless the
   drained primary had all its writes (see `shoal.cluster.slot_owners.drained_shards`).
 - So does the source of a migration that has ended without it, for the keys of those slots. Its record is a
@@ -42,7 +44,7 @@ from shoal.node.server.replication.positions import ANCESTRY
 from shoal.node.server.replication.provenance import INITIAL_REPLID, SHARD, parse_id
 from shoal.node.server.state.arbiter import DatasetJob
 from shoal.node.server.state.context import ServerContext
-from shoal.node.server.state.effects import KeepDataset
+from shoal.node.server.state.effects import KeepDataset, Need
 
 DISCARD_RETRY_MS = 10_000
 
@@ -102,20 +104,22 @@ class LastCopy:
         if position == self._saved or not (len(context.keyspace) and context.config.replica_kept_copies):
             return False
         auxiliary = snapshot.auxiliary
+        is_ordinary_move = self._expects_other_data(auxiliary) and not self._is_of_lost_shard
+        need = Need.OPTIONAL if self._is_cache or is_ordinary_move else Need.REQUIRED
         if self.has_placed_data and not self._lost_writes.has_same_writes(snapshot):
             relation = "other than"
         elif self._is_unrelated(snapshot, keys):
             relation = "unrelated to"
         elif self._has_lost_writes(auxiliary):
             relation = "from older files than"
+        elif self._lost_writes.lacks_saved_writes(snapshot):
+            relation = "partly older than"
+            need = Need.BEST_EFFORT
         else:
             return False
         if self._saving is None:
             self._saving = position
-            # If the copy is optional and there is no place for its file, the sync goes on without it.
-            is_ordinary_move = self._expects_other_data(auxiliary) and not self._is_of_lost_shard
-            is_optional = self._is_cache or is_ordinary_move
-            context.effects.append(KeepDataset(is_optional, relation))
+            context.effects.append(KeepDataset(need, relation))
         return True
 
     def accept_placed_data(self) -> None:
@@ -200,8 +204,8 @@ class LastCopy:
                 self.failures = 0  # those of an earlier full sync
             self._discard_retry_ms = now_ms + DISCARD_RETRY_MS
             self._saving = cause
-            is_optional = self._is_cache and not is_required
-            context.effects.append(KeepDataset(is_optional, relation=None, slots=slots))
+            need = Need.OPTIONAL if self._is_cache and not is_required else Need.REQUIRED
+            context.effects.append(KeepDataset(need, relation=None, slots=slots))
 
     def _release_dataset(self, *, is_saved: bool) -> None:
         """Report that all keys of a drained shard go."""

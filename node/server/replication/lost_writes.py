@@ -71,8 +71,22 @@ class LostWrites:
 
     def has_all_writes(self, snapshot: Snapshot) -> bool:
         """Whether the ancestries prove that the snapshot lacks nothing."""
-        fork = find_fork(self._positions.segments(), snapshot.segments)
-        return fork is not None and self._compare(snapshot, *fork) is None
+        ours = self._positions.segments()
+        fork = find_fork(ours, snapshot.segments)
+        return fork is not None and self._compare(ours, snapshot, *fork) is None
+
+    def lacks_saved_writes(self, snapshot: Snapshot) -> bool:
+        """Whether the snapshot certainly lacks writes that our files have.
+
+        Durable mode loses only writes that it has not confirmed.
+        """
+        positions = self._positions
+        saved = positions.segments() if self._context.config.appendonly else positions.in_snapshot
+        fork = find_fork(saved, snapshot.segments)
+        if fork is None or self._context.gates.is_durable:
+            return False
+        loss = self._compare(saved, snapshot, *fork)
+        return loss is not None and loss.is_certain
 
     def has_same_writes(self, snapshot: Snapshot) -> bool:
         """Whether both ancestries end with the same write."""
@@ -92,7 +106,7 @@ class LostWrites:
             elif len(self._context.keyspace) or self._predates_replication(snapshot):
                 self._report_without_fork(snapshot)
             return
-        loss = self._compare(snapshot, *fork)
+        loss = self._compare(self._positions.segments(), snapshot, *fork)
         is_durable = self._context.gates.is_durable
         if loss is None or (is_durable and self._history.timeline.confirmed <= fork[1].marker):
             return
@@ -129,9 +143,11 @@ class LostWrites:
         age_ms = max(context.bus_ms - record.unix_ms, 0)
         cluster.history.add(note, context.keyspace.steady_ms - age_ms)
 
-    def _compare(self, snapshot: Snapshot, index: int, theirs: Segment) -> Loss | None:
-        """Return the writes that the snapshot lacks, or None. The last two arguments are the fork."""
-        ours = self._positions.segments()[index:]
+    def _compare(
+        self, ancestry: list[Segment], snapshot: Snapshot, index: int, theirs: Segment
+    ) -> Loss | None:
+        """Return the writes of `ancestry` that the snapshot lacks, or None. The other arguments are the fork."""
+        ours = ancestry[index:]
         if theirs.replid == snapshot.replid and ours[0].end <= theirs.end:
             ours[0] = ours[0]._replace(tail=0)  # it comes from the stream that the primary is still writing
         last_writes = parse_last_writes(snapshot.auxiliary.get(LAST_WRITES, b""))

@@ -7,6 +7,7 @@ replies to it.
 from __future__ import annotations
 
 from collections.abc import Container
+from enum import Enum, auto
 from typing import TYPE_CHECKING, TypeAlias
 
 from shoal.cluster.effects import Effect
@@ -53,6 +54,17 @@ class ReplaceSnapshot:
     """False for DEBUG RELOAD, which keeps the keys."""
 
 
+class Need(Enum):
+    """When the keys may be deleted although their kept copy has failed."""
+
+    REQUIRED = auto()
+    """Never."""
+    OPTIONAL = auto()
+    """If there is no place for the file."""
+    BEST_EFFORT = auto()
+    """Always. Such a copy also leaves the last free name to the other kinds."""
+
+
 @dataclass(frozen=True, slots=True)
 class KeepDataset:
     """Save the dataset to a new file, then call `Replication.end_keeping`. See `last_copy.py`.
@@ -60,8 +72,7 @@ class KeepDataset:
     This node is about to delete its keys, and may have their last copy.
     """
 
-    is_optional: bool
-    """Whether the keys may be deleted if there is no place for the file."""
+    need: Need
     relation: str | None = "unrelated to"
     """What the primary's data is, compared with ours. None if the cause is not a full sync."""
     slots: int | None = None

@@ -138,7 +138,7 @@ def test_a_restarted_primary_reports_what_its_files_have(directives, crashes, ex
 @pytest.mark.parametrize("lost", [0, 5])
 @pytest.mark.parametrize("has_aof", [False, True], ids=["snapshot", "AOF"])
 def test_a_replica_reports_what_its_restarted_primary_lacks(has_aof, lost):
-    shard = Shard(appendonly=has_aof, cluster_fast_failover="no", cluster_node_timeout=5000)
+    shard = Shard(appendonly=has_aof, cluster_replica_no_failover=True, cluster_node_timeout=5000)
     shard.ask_all(shard.primary, [WRITE, WRITE, ("SAVE",)])
     files = deepcopy(shard.primary.storage.files)
     shard.ask_all(shard.primary, [WRITE] * lost + [("SPUBLISH", KEY, "no write")])

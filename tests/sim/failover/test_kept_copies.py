@@ -187,3 +187,31 @@ def test_a_power_failure_at_any_disk_operation_leaves_a_copy(files):
         assert set(kept_key_counts(replica)) == {10}
         replica.kill()
         cluster.run(100)
+
+
+def lose_a_saved_write_in_a_failover(cluster):
+    """Return the former primary, once it has synced from the replica that has replaced it."""
+    primary = cluster.owner_of(0)
+    others = [node for node in cluster.nodes if node is not primary]
+    cluster.network.cut([primary.host], [node.host for node in others])
+    assert cluster.ask_all(primary, [("INCR", f"{tag_of(0)}lost"), ("SAVE",)]) == [1, "OK"]
+    cluster.run_until(lambda: primary.view.state_ok is False, "it notices the partition")
+    (successor,) = (node for node in cluster.shards[0] if node is not primary)
+    cluster.run_until(lambda: successor.server.is_primary, "the replica takes over")
+    cluster.network.heal()
+    wait_for_sync(cluster, successor, primary)
+    return primary
+
+
+@each_kind_of_file
+def test_a_deposed_primary_keeps_the_writes_that_only_its_files_have(files):
+    cluster = Cluster(0, (1, 0, 0), **files)
+    fill(cluster, cluster.nodes[0], 0, 5)
+    assert kept_key_counts(lose_a_saved_write_in_a_failover(cluster)) == [6]
+
+
+def test_such_copies_stop_no_sync_and_leave_a_name_for_the_last_copy_of_a_dataset():
+    cluster = Cluster(0, (1, 0, 0), appendonly=True)
+    for _ in range(6):
+        lose_a_saved_write_in_a_failover(cluster)
+    assert [kept_key_counts(node) for node in cluster.shards[0]] == [[1, 1], [1, 1]]
