@@ -146,7 +146,7 @@ class ReconnectToPrimary:
 
 @dataclass(frozen=True, slots=True)
 class SaveSnapshot:
-    """Begin a background save, if snapshots are this node's only files."""
+    """Begin a background save, unless this node has an AOF, or must write no files."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -37,6 +37,8 @@ _TIMEOUT = 60.0
 _MAX_NODES = 1000
 _DEFAULTS: Config = {
     "save": "",
+    # Or a restarted node would load the data of its last full sync.
+    "rdb-del-sync-files": True,
     "cluster-enabled": True,
     "cluster-node-timeout": 2000,
     # A node changes its shard only if the test asks for it.

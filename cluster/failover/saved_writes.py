@@ -92,8 +92,9 @@ def is_primary_back(context: Context, primary: Node) -> bool:
 
 def must_save_as_successor(context: Context, primary: Node) -> bool:
     """Whether a successor must save at once. A primary that hands over may be about to save all and stop."""
-    is_handover = context.manual.active and not (context.is_durable or context.has_current_files)
-    return is_handover or _are_files_behind(context, primary)
+    has_unsaved_writes = not (context.is_durable or context.has_current_files)
+    is_handover = context.manual.active and not primary.is_volatile
+    return (is_handover and has_unsaved_writes) or _are_files_behind(context, primary)
 
 
 def _are_files_behind(context: Context, primary: Node) -> bool:

@@ -69,7 +69,7 @@ class RdbState:
     def is_saving_full_sync(self) -> bool:
         """Whether the last full sync is on its way to the RDB file. A failed or hung save ends that."""
         context = self._context
-        if self.changes_saved >= self.changes_synced or not has_only_snapshots(context):
+        if self.changes_saved >= self.changes_synced or not saves_for_replication(context):
             return False
         is_under_way = context.arbiter.is_saving or context.arbiter.is_scheduled(DatasetJob.SCHEDULED_SAVE)
         return is_under_way and context.gates.last_save_ok and not context.disk_watch.is_hung
@@ -107,9 +107,19 @@ def has_only_snapshots(context: ServerContext) -> bool:
     return bool(context.config.save) and not context.config.appendonly
 
 
+def saves_for_replication(context: ServerContext) -> bool:
+    """Whether this node saves a snapshot of data that another node has, or had, on its disk.
+
+    Redis keeps the file of a full sync even without `save` rules, unless one of two directives prevents that.
+    """
+    config = context.config
+    keeps_sync_file = config.repl_diskless_load == "disabled" and not config.rdb_del_sync_files
+    return not config.appendonly and (bool(config.save) or keeps_sync_file)
+
+
 def save_soon(context: ServerContext) -> None:
-    """Have a node with only snapshots begin one in this turn, or else at the first tick that allows it."""
-    if not has_only_snapshots(context):
+    """If `saves_for_replication`, begin a snapshot in this turn, or else at the first tick that allows it."""
+    if not saves_for_replication(context):
         return
     context.arbiter.schedule(DatasetJob.SCHEDULED_SAVE)
     # After a failure, the tick paces the attempts.

@@ -50,7 +50,7 @@ def test_a_replica_whose_snapshot_is_as_new_takes_over_without_another():
 
 def test_a_replica_that_cannot_save_gives_its_primary_the_node_timeout():
     cluster, primary, replica = start()
-    cluster.ask(replica, "CONFIG", "SET", "save", "")
+    cluster.ask(replica, "CONFIG", "SET", "save", "", "rdb-del-sync-files", "yes")
     write(cluster, primary, "new")
     cluster.ask(primary, "SAVE")
     primary.kill()
@@ -190,3 +190,33 @@ def test_a_replica_reports_its_full_sync_only_once_its_snapshot_has_it():
     replica.start()
     cluster.run(500)
     assert len(replica.server.keyspace) == 20
+
+
+@pytest.mark.parametrize(
+    ("directives", "keys"),
+    [({}, 1), ({"rdb_del_sync_files": True}, 0), ({"repl_diskless_load": "swapdb"}, 0)],
+    ids=["default", "rdb-del-sync-files", "repl-diskless-load"],
+)
+def test_a_replica_without_persistence_keeps_the_file_of_a_full_sync_as_in_redis(directives, keys):
+    cluster = Cluster(0, (1, 0, 0), **directives)
+    primary, replica = cluster.shards[0]
+    write(cluster, primary, "synced")
+    replica.kill()
+    replica.start()
+    cluster.run(1000)
+    write(cluster, primary, "streamed")
+    primary.kill()
+    replica.kill()
+    replica.start()
+    cluster.run(100)
+    assert len(replica.server.keyspace) == keys
+
+
+def test_a_handover_in_a_cache_writes_no_file():
+    cluster = Cluster(0, (1, 0, 0))
+    primary, replica = cluster.shards[0]
+    write(cluster, primary, "cached")
+    cluster.ask(replica, "CLUSTER", "FAILOVER")
+    cluster.run(1000)
+    assert replica.server.is_primary
+    assert not any("dump.rdb" in node.storage.files for node in (primary, replica))
