@@ -182,13 +182,22 @@ def _health(node: Node) -> bytes:
     return b"loading" if node.is_replica and node.replication_offset == 0 else b"online"
 
 
-def cluster_info(view: ClusterView, *, link_buffer_limit_exceeded: int = 0, voters: bool = False) -> bytes:
-    """CLUSTER INFO: `field:value` lines. Message types that never occurred are left out."""
+def cluster_info(
+    view: ClusterView,
+    *,
+    link_buffer_limit_exceeded: int = 0,
+    voters: bool = False,
+    holds_writes: bool = False,
+) -> bytes:
+    """CLUSTER INFO: `field:value` lines. Message types that never occurred are left out.
+
+    A node that `holds_writes` reports the state fail, although it still serves reads.
+    """
     failed = sum(node.slot_count for node in view.nodes.values() if node.fail)
     suspected = sum(node.slot_count for node in view.nodes.values() if node.pfail and not node.fail)
     assigned = view.assigned_bits.bit_count()
     lines = [
-        f"cluster_state:{'ok' if view.state_ok else 'fail'}",
+        f"cluster_state:{'ok' if view.state_ok and not holds_writes else 'fail'}",
         f"cluster_slots_assigned:{assigned}",
         f"cluster_slots_ok:{assigned - failed - suspected}",
         f"cluster_slots_pfail:{suspected}",

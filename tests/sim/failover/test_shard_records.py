@@ -300,6 +300,7 @@ def test_a_first_write_that_no_voter_can_record_is_refused_after_a_node_timeout(
     assert all(str(reply).startswith("CLUSTERDOWN") for reply in replies)
     assert cluster.scheduler.now - began_ms < 2 * NODE_TIMEOUT_MS
     assert cluster.ask(primary, "GET", KEY) == "old"
+    assert "cluster_state:fail" in cluster.ask(primary, "CLUSTER", "INFO")
 
 
 def test_a_primary_that_no_majority_can_replace_needs_none_for_its_first_write():
