@@ -128,6 +128,8 @@ class Replication:
         """The offset from which this node resumed, if its snapshot had one."""
         self.is_restart_clean = False
         """Whether the loaded files are those of the clean stop that nodes.conf records."""
+        self._has_crashed = False
+        """Whether nodes.conf records no clean stop at all."""
         self.on_acknowledged: Callable[[], None] = lambda: None
 
     def advance(self) -> None:
@@ -160,12 +162,13 @@ class Replication:
     def may_lack_writes(self) -> bool:
         """Whether this node has only the keys that a crash has left in its files, and has not served them.
 
-        A placed snapshot is meant to replace the shard's data. Durable mode goes by its terms.
+        A placed snapshot is meant to replace the shard's data, and so are files that were changed after a
+        clean stop. Durable mode goes by its terms.
         """
         context = self._context
         if context.has_served or context.gates.is_durable or self.last_copy.has_placed_data:
             return False
-        return not self.is_restart_clean and bool(len(context.keyspace))
+        return self._has_crashed and bool(len(context.keyspace))
 
     def due_ms(self) -> int:
         """NOW while a full sync or a catch-up is running, so that `advance` is called in every turn."""
@@ -284,6 +287,7 @@ class Replication:
         An AOF has no position. The record stands in for it, so that offsets never decrease in planned
         operations (see `shoal.cluster.health.clean_stops`). The ID is new, so a full sync follows.
         """
+        self._has_crashed = stop is None
         self.is_restart_clean = stop is not None and self._matches(stop)
         if stop is None or not self.is_restart_clean:
             self.provenance.begin_if_empty()

@@ -123,3 +123,13 @@ def test_the_folder_of_a_clean_stop_replaces_the_data_of_the_replica():
     primary.storage.files = folder
     primary.start()
     assert served_value(cluster) == "saved"
+
+
+def test_an_aof_from_which_an_operator_has_cut_a_flush_replaces_the_data_of_the_replica():
+    cluster, primary, _ = start(files={"appendonly": True})
+    cluster.ask_all(primary, [("FLUSHALL",), ("WAIT", 1, 0)])
+    shut_down(cluster, primary)
+    (aof,) = (file for name, file in primary.storage.files.items() if name.endswith(".incr.aof"))
+    del aof.data[aof.data.index(b"*1\r\n$8\r\nFLUSHALL") :]
+    primary.start()
+    assert served_value(cluster) == "saved"

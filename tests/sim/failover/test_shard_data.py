@@ -41,7 +41,7 @@ def test_a_replica_takes_over_with_a_snapshot_of_which_most_keys_have_migrated()
 
 
 def test_a_snapshot_of_the_former_shard_does_not_count_although_its_keys_have_migrated_here():
-    cluster = Cluster(0, (1, 0, 0))
+    cluster = Cluster(0, (1, 0, 0), rdb_del_sync_files=True)
     former, replica, primary, _ = cluster.nodes
     fill(cluster, former, 0, 10)
     cluster.ask(replica, "SAVE")
@@ -124,7 +124,7 @@ def test_the_files_still_count_after_the_primary_has_announced_another_shard_id(
 
 
 def test_a_snapshot_from_before_a_reset_does_not_count_in_another_shard():
-    cluster = Cluster(0, (1, 0, 0))
+    cluster = Cluster(0, (1, 0, 0), rdb_del_sync_files=True)
     former, replica, primary, _ = cluster.nodes
     fill(cluster, former, 0, 10)
     cluster.ask(replica, "SAVE")
@@ -163,7 +163,9 @@ def test_a_forgotten_replica_reports_no_loss_when_a_primary_that_never_knew_it_i
 @pytest.mark.parametrize("has_missed_writes", [True, False], ids=["full sync", "partial resync"])
 def test_a_replica_keeps_the_shard_id_under_a_successor_that_has_never_met_it(has_missed_writes):
     """That successor's pings have no shard ID. With a made-up one, nobody would follow this replica."""
-    cluster = Cluster(0, (1, 0, 0), appendonly=False, repl_diskless_sync_delay=0, cluster_node_timeout=5000)
+    cluster = Cluster(
+        0, (1, 0, 0), rdb_del_sync_files=True, repl_diskless_sync_delay=0, cluster_node_timeout=5000
+    )
     primary, replica, *voters = cluster.nodes
     cluster.ask_all(primary, [("RPUSH", tag_of(0), "job"), ("WAIT", 1, 0)])
     cluster.connect(replica).send(("SHUTDOWN", "SAVE"))
