@@ -100,7 +100,7 @@ class History:
         return not self.backlog.read_from(self.second_offset, size).replace(PING, b"")
 
     def unshift(self) -> None:
-        """Go back to the second ID and its last offset. Requires `is_idle_since_fork`."""
+        """Go back to the second ID and its last offset. No key may have changed since."""
         assert self.backlog is not None
         fork = self.second_offset - 1
         if fork != self.offset:

@@ -422,9 +422,7 @@ class ClusterMode:
             case BecomePrimary(has_all_writes):
                 self._become_primary(has_all_writes)
             case FollowPrimary(node, host, port):
-                self._primary_id = node
-                self.update_gates()  # paused clients resume before TopologyChanged, and may have reads queued
-                self._replication.follow_primary(host, port)
+                self._follow_primary(node, host, port)
             case PrepareDiscard(drain, slots):
                 self._replication.last_copy.prepare_discard(drain, slots)
             case ReconnectToPrimary():
@@ -452,6 +450,17 @@ class ClusterMode:
                 answer_failover(self._blocked_on_keys.clients, error)
             case _:
                 raise AssertionError(f"unhandled effect {effect!r}")
+
+    def _follow_primary(self, node_id: str, host: str, port: int) -> None:
+        """Start replicating. A primary that was replaced while it was down resumes as a replica would."""
+        replication = self._replication
+        self._primary_id = node_id
+        self.update_gates()  # paused clients resume before TopologyChanged, and may have reads queued
+        open_slots = None if self.view.awaits_copy else replication.loaded_open_slots
+        if open_slots is not None and replication.return_to_snapshot():
+            self._context.published_handoffs = replication.loaded_handoffs
+            self.open_slots_copied(open_slots)
+        replication.follow_primary(host, port)
 
     def _become_primary(self, has_all_writes: bool) -> None:
         """Stop replicating, and pass the former primary's ID to `on_promotion` if no write is missing.

@@ -146,7 +146,7 @@ class LostWrites:
     def _compare(
         self, ancestry: list[Segment], snapshot: Snapshot, index: int, theirs: Segment
     ) -> Loss | None:
-        """Return the writes of `ancestry` that the snapshot lacks, or None. The other arguments are the fork."""
+        """Return the writes of `ancestry` that the snapshot lacks, or None. The last two give the fork."""
         ours = ancestry[index:]
         if theirs.replid == snapshot.replid and ours[0].end <= theirs.end:
             ours[0] = ours[0]._replace(tail=0)  # it comes from the stream that the primary is still writing

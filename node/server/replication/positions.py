@@ -200,7 +200,7 @@ class Positions:
             self._sample()
 
     def return_to_fork(self) -> None:
-        """Drop the newest replication ID, and its empty segment. Requires `History.is_idle_since_fork`."""
+        """Drop the newest replication ID, and its empty segment. No key may have changed under it."""
         history = self._history
         *segments, tip = self.segments()
         if not segments or segments[-1].replid != history.second_replid:

@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING
 from shoal.cluster.effects import Level
 from shoal.cluster.events import ReplicationProgress
 from shoal.cluster.state.handoff_state import FOREIGN_PEER, HANDOFFS_FIELD, Handoff
+from shoal.node.replication.history import ResumePoint
 from shoal.node.replication.psync_client import LinkState
 from shoal.node.replication.timeline import Timeline
 from shoal.node.resp.replies import CommandError
@@ -322,19 +323,34 @@ class Replication:
             context.effects.append(RoleChanged())
             self._disconnect_blocked_clients()
             self._on_demotion()
-            self._drop_unused_id()
+            self._return_to(self.stream.unused_fork)
         self._replace_link(host, port)
         if context.cluster is None:
             context.config.replicaof = (host, port)
         context.log(Level.NOTICE, f"Connecting to MASTER {host}:{port}")
 
-    def _drop_unused_id(self) -> None:
-        """On a demotion, go back to the former replication ID if ours is unused."""
-        fork = self.stream.unused_fork
+    def _return_to(self, fork: ResumePoint | None) -> None:
+        """On a demotion, go back to the former replication ID, if there is a `fork` to continue from."""
         self.stream.private_fork = None
         if fork is not None:
             self.positions.return_to_fork()
             self._loaded_database = fork.database
+
+    def return_to_snapshot(self) -> bool:
+        """Before a demotion, go back to the position of the loaded snapshot if no key has changed since.
+
+        A primary restates its slot migrations as it starts, and those entries would cost it a full sync.
+        After a True, the caller must restore `loaded_open_slots` and `loaded_handoffs`.
+        """
+        fork = self.stream.private_fork
+        history = self.history
+        if fork is None or self._context.has_served or self._context.keyspace.changes:
+            return False
+        writes = self.positions.list_writes(history.replid, fork.offset, history.offset)
+        if writes is None or writes:
+            return False
+        self._return_to(fork)
+        return True
 
     def _is_obsolete(self, link: PrimaryLink) -> bool:
         """Whether the link has synced before its primary changed shards. It must not vouch for our data.

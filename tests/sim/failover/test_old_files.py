@@ -51,6 +51,16 @@ def test_the_writes_that_only_a_replica_has_survive_a_restart(replicas):
     assert not primary.server.is_primary
 
 
+def test_a_primary_that_has_yielded_can_take_over_again():
+    cluster, primary, replica = start()
+    write(cluster, primary, "unsaved")
+    crash_and_restart(cluster, primary)
+    served_value(cluster)
+    replica.kill()
+    cluster.run_until(lambda: primary.server.is_primary and primary.view.state_ok, "it takes over")
+    assert cluster.ask(primary, "GET", KEY) == "unsaved"
+
+
 def test_the_newer_snapshot_wins_after_both_nodes_have_crashed():
     cluster, primary, replica = start()
     write(cluster, primary, "new")

@@ -160,3 +160,19 @@ def test_after_a_crash_it_continues_in_the_database_of_its_snapshot():
     primary.start()
     assert_same_copies(cluster, successor, *(node for node in cluster.nodes if node is not successor))
     assert full_syncs(cluster) == 0
+
+
+@pytest.mark.parametrize("is_closed_later", [False, True])
+def test_a_slot_that_it_has_opened_since_its_snapshot_costs_no_full_sync(is_closed_later):
+    cluster, primary, replica = start(("SET", KEY, 1))
+    cluster.ask(primary, "SAVE")
+    cluster.ask(primary, "CLUSTER", "SETSLOT", 1, "MIGRATING", cluster.nodes[2].id)
+    cluster.run(100)
+    primary.kill()
+    successor_of(cluster, primary)
+    if is_closed_later:
+        cluster.ask(replica, "CLUSTER", "SETSLOT", 1, "STABLE")
+    primary.start()
+    assert_same_copies(cluster, replica, primary)
+    assert full_syncs(cluster) == 0
+    assert primary.view.migrating.keys() == replica.view.migrating.keys()
