@@ -38,7 +38,7 @@ def advance(context: FailoverContext) -> None:
         return
     elif election.requested and _has_won(context, election.votes[election.epoch] & election.voters):
         _win(context, election.epoch)
-    elif context.now_ms >= max(election.repeat_at_ms, election.rival_ms + RIVAL_WAIT_MS):
+    elif context.now_ms >= election.repeat_at_ms and not _awaits_rival(context):
         _request_votes(context)
 
 
@@ -51,9 +51,22 @@ def _may_run(context: FailoverContext) -> bool:
     has_crashed = context.startup.restart is Restart.UNCLEAN
     if has_crashed and (view.refuses_psync or context.now_ms < cluster_state.writable_at_ms(context)):
         return False
-    if context.manual.active or records.awaited_leader(context):
+    if (context.manual.active and not _has_successor_exited(context)) or records.awaited_leader(context):
         return False
     return view.is_majority_where(lambda node: node.is_working)
+
+
+def _awaits_rival(context: FailoverContext) -> bool:
+    return context.now_ms < context.election.rival_ms + RIVAL_WAIT_MS and not _has_successor_exited(context)
+
+
+def _has_successor_exited(context: FailoverContext) -> bool:
+    """Whether the replica of our manual failover has exited, and we have read all its packets.
+
+    We may be about to stop too. After a restart, we could no longer tell that it has not won.
+    """
+    replica = context.manual.replica
+    return replica is not None and replica.connection.is_refused and not context.view.has_live_link(replica)
 
 
 def _has_won(context: FailoverContext, voters: set[str]) -> bool:

@@ -201,6 +201,18 @@ def test_the_only_voter_waits_for_the_replica_that_it_has_voted_for():
     assert cluster.ask(cluster.owner_of(0), "GET", KEY) == "the winner's"
 
 
+def test_the_only_voter_does_not_wait_for_a_candidate_that_it_has_seen_exit():
+    cluster = Cluster(0, (1,), cluster_node_timeout=TIMEOUT_MS, **EVERYSEC)
+    primary, candidate = cluster.nodes
+    cluster.ask(candidate, "CLUSTER", "FAILOVER")
+    cluster.run_until(lambda: primary.view.last_vote_epoch, "it has voted", every_ms=1)
+    candidate.kill()
+    cluster.run(200)
+    shut_down(cluster, primary)
+    start_all(cluster, primary)
+    assert_write_outlasts(cluster, primary, candidate)
+
+
 def test_a_voter_whose_replica_may_have_won_does_not_confirm_a_record():
     """The replica and the third voter would form a majority that still takes the record for closed."""
     cluster = Cluster(
