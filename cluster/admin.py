@@ -140,6 +140,8 @@ def _forget(context: MachineContext, node_id: str) -> None:
         raise AdminError("I tried hard but I can't forget myself...")
     if node is context.myself.primary:
         raise AdminError("Can't forget my master!")
+    if node is context.manual.replica:  # we would not follow it if it won
+        raise AdminError("Can't forget a replica that is taking over from me")
     forgetting.forget_node(context, node, context.settings.blacklist_ttl_s)
 
 

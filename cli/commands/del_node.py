@@ -157,12 +157,32 @@ async def _check_and_forget(
     if was_replica:
         await _require_synced(link, printer, force=force)
     await _reassign_replicas(cluster, node, printer)
+    if was_replica:
+        await _forget_on_primary(cluster, link, node)
     try:
         await _forget(cluster, node.id, printer)
     except ReplyError:  # a node refuses to forget its primary
         await _check_not_promoted(link, node, cluster.view)
         raise
     await _check_not_promoted(link, node, cluster.view)
+
+
+async def _forget_on_primary(cluster: Cluster, link: Client, replica: LiveNode) -> None:
+    """Make a replica's primary forget it first. No manual failover can then begin, as it needs that node.
+
+    Raises CliError if the replica is already taking over. No node has forgotten it then.
+    """
+    primary_id = replica.entry.primary_id
+    if not any(each.id == primary_id for each in cluster.view.nodes):
+        return
+    _journal(replica.id).save(True)
+    try:
+        await cluster.connection(primary_id).call("CLUSTER", "FORGET", replica.id)
+    except ReplyError as error:
+        if not KnownError.UNKNOWN_NODE.matches(error):
+            raise CliError(f"The primary of {replica.address} keeps it: {error}. Try again.") from None
+    except ConnectionLostError:
+        await _read_drained(link, replica.id)  # the primary may have handed over before it stopped
 
 
 async def _read_drained(link: Client, node_id: str) -> LiveNode:
@@ -184,7 +204,7 @@ async def _read_drained(link: Client, node_id: str) -> LiveNode:
 async def _check_not_promoted(link: Client, node: LiveNode, view: Topology) -> None:
     """Raise CliError if a failover has given the node slots while the others were told to forget it.
 
-    That takes a manual failover, or a server that refuses the CONFIG of `without_failover`.
+    That takes a forced failover, or a server that refuses the CONFIG of `without_failover`.
     """
     if (await read_node(link)).entry.ranges:
         others = [each for each in view.nodes if each.id != node.id]

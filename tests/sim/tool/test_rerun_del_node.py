@@ -112,10 +112,10 @@ def test_a_finished_removal_cannot_be_repeated(is_running):
         removal.run()
 
 
-def remove_after(event, build):
-    """Run `shoal del-node` on the first replica, with an event between the tool's checks and its FORGET.
+def remove_after(event, build, *, forgets=0):
+    """Run `shoal del-node` on the first replica, with an event after its checks and that many FORGETs.
 
-    Returns the cluster and the tool's refusal.
+    Returns the cluster and the tool's refusal, if there is one.
     """
     twin, cluster, requests = build(), build(), []
     run_tool(twin, "del-node", twin.shards[0][1].id, kill_after=requests.append)
@@ -123,50 +123,73 @@ def remove_after(event, build):
     request_numbers = count(1)
 
     def intervene(sent):
-        if next(request_numbers) == last_check:
+        if next(request_numbers) == last_check + forgets:
             cluster.run(20)
             event(cluster, *cluster.shards[0])
         return False
 
-    with pytest.raises(CliError, match="has just become a primary") as refusal:
+    try:
         run_tool(cluster, "del-node", cluster.shards[0][1].id, kill_after=intervene)
-    return cluster, str(refusal.value)
+    except CliError as refusal:
+        return cluster, str(refusal)
+    return cluster, ""
 
 
-@pytest.mark.parametrize("has_keys", [True, False])
-def test_a_replica_that_is_promoted_during_its_removal_is_not_reset_and_can_return(has_keys):
-    def build():
-        cluster = Cluster(0, (1, 0, 0), cluster_blacklist_ttl=5)
-        if has_keys:
-            cluster.ask_all(cluster.shards[0][0], [("SET", tag_of(0), "kept"), ("WAIT", 1, 0)])
-        return cluster
+def shard_with_a_key():
+    cluster = Cluster(0, (1, 0, 0), cluster_blacklist_ttl=5)
+    cluster.ask_all(cluster.shards[0][0], [("SET", tag_of(0), "kept"), ("WAIT", 1, 0)])
+    return cluster
 
+
+def assert_is_served_by(cluster, owner):
+    cluster.run(100)
+    assert all(shard[0].view.slot_owner[0].id == owner.id for shard in cluster.shards[1:])
+    assert cluster.ask(owner, "SET", tag_of(0), "new", "GET") == "kept"
+
+
+def test_a_replica_that_is_promoted_before_it_is_forgotten_stays_a_member():
     def take_over(cluster, primary, replica):
         cluster.ask(replica, "CLUSTER", "FAILOVER", "TAKEOVER")
         cluster.run_until(lambda: not primary.view.myself.is_primary, "the primary has heard of it")
 
-    cluster, _ = remove_after(take_over, build)
-    replica = cluster.shards[0][1]
-    cluster.run(7000)
-    cluster.run_until(cluster.is_settled, "all nodes know it again")
-    assert cluster.owner_of(0) is replica
-    assert cluster.ask(replica, "GET", tag_of(0)) == ("kept" if has_keys else None)
+    cluster, refusal = remove_after(take_over, shard_with_a_key)
+    assert "keeps it" in refusal
+    assert_is_served_by(cluster, cluster.shards[0][1])
 
 
-def test_the_advised_meet_brings_back_a_replica_whose_primary_died_during_its_removal():
+@pytest.mark.parametrize("head_start_ms", [0, 1, 3, 6])
+def test_a_manual_failover_during_the_removal_either_fails_or_stops_the_tool(head_start_ms):
+    def fail_over(cluster, primary, replica):
+        cluster.ask(replica, "CLUSTER", "FAILOVER")
+        cluster.run(head_start_ms)
+
+    cluster, refusal = remove_after(fail_over, shard_with_a_key)
+    assert_is_served_by(cluster, cluster.shards[0][bool(refusal)])
+
+
+def test_a_replica_whose_primary_hands_over_and_stops_during_the_removal_stays_a_member():
+    def hand_over(cluster, primary, replica):
+        cluster.connect(primary).send(("SHUTDOWN", "FAILOVER"))
+        cluster.run_until(lambda: not primary.is_alive, "it stops")
+
     def build():
-        cluster = Cluster(0, (1, 0, 0), cluster_blacklist_ttl=5)
-        primary, replica = cluster.shards[0]
-        cluster.ask_all(primary, [("SET", tag_of(0), "kept"), ("WAIT", 1, 0)])
-        cluster.ask(replica, "ACL", "SETUSER", "default", "-config|set")  # or the tool would prevent it
+        cluster = shard_with_a_key()
+        cluster.ask(
+            cluster.shards[0][1], "ACL", "SETUSER", "default", "-config|set"
+        )  # or the tool prevents it
         return cluster
 
-    def fail_over(cluster, primary, replica):
-        primary.kill()
-        voter = cluster.shards[1][0]
-        cluster.run_until(lambda: voter.view.nodes[replica.id].slot_count, "the replica takes over")
+    cluster, refusal = remove_after(hand_over, build)
+    assert "is not empty" in refusal
+    assert_is_served_by(cluster, cluster.shards[0][1])
 
-    cluster, refusal = remove_after(fail_over, build)
+
+def test_the_advised_meet_brings_back_a_replica_that_has_taken_over_after_it_was_forgotten():
+    def take_over(cluster, primary, replica):
+        primary.kill()
+        cluster.ask(replica, "CLUSTER", "FAILOVER", "TAKEOVER")
+
+    cluster, refusal = remove_after(take_over, shard_with_a_key, forgets=1)
     replica, other = cluster.shards[0][1], cluster.shards[1][0]
     cluster.run(15_000)
     assert not other.view.state_ok
@@ -180,7 +203,7 @@ def test_the_advice_covers_a_former_primary_that_takes_writes_too():
     primary, replica = cluster.nodes
 
     def take_over_once_forgotten(sent):
-        if b"FORGET\r\n" in sent:
+        if b"FORGET\r\n" in sent and replica.view.myself.is_replica:
             cluster.run_until(lambda: replica.id not in primary.view.nodes, "the replica is forgotten")
             cluster.ask(replica, "CLUSTER", "FAILOVER", "TAKEOVER")
         return False
