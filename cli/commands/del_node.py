@@ -173,7 +173,7 @@ async def _forget_on_primary(cluster: Cluster, link: Client, replica: LiveNode) 
     Raises CliError if the replica is already taking over. No node has forgotten it then.
     """
     primary_id = replica.entry.primary_id
-    if not any(each.id == primary_id for each in cluster.view.nodes):
+    if primary_id is None or all(each.id != primary_id for each in cluster.view.nodes):
         return
     _journal(replica.id).save(True)
     try:

@@ -233,7 +233,7 @@ def test_a_replica_that_is_not_ready_waits_for_the_node_timeout(obstacle: str) -
     assert stage.view.nodes[A].fail
 
 
-@pytest.mark.parametrize("end", ["saved", "primary restarts", "node timeout"])
+@pytest.mark.parametrize("end", ["saved", "node timeout"])
 def test_a_winner_with_old_files_holds_its_votes_while_it_saves(end: str) -> None:
     stage = replica()
     lose_primary(stage, has_current_files=False)
@@ -242,8 +242,6 @@ def test_a_winner_with_old_files_holds_its_votes_while_it_saves(end: str) -> Non
     assert stage.emitted(fx.SaveSnapshot) and stage.view.myself.is_replica
     if end == "saved":
         stage.step(progress(OFFSET, START_MS))
-    elif end == "primary restarts":
-        stage.receive(A, stage.ping(A), inbound=True)
     else:
         stage.wait(TIMEOUT_MS)
     assert stage.view.myself.is_primary

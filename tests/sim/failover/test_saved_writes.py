@@ -78,6 +78,19 @@ def test_a_primary_that_restarts_while_its_replica_saves_is_still_replaced(down_
     assert value_after_start(cluster, primary) == "unsaved"
 
 
+def test_a_primary_that_restarts_with_every_write_while_its_replica_saves_keeps_its_role():
+    cluster, primary, replica = start()
+    slow_down_saves(cluster, primary, replica)
+    cluster.ask(primary, "SAVE")
+    primary.kill()
+    cluster.run(300)
+    primary.start()
+    cluster.run(2500)
+    assert cluster.ask(primary, "SET", KEY, "later") == "OK"
+    cluster.run(TIMEOUT_MS)
+    assert primary.server.is_primary and cluster.ask(primary, "GET", KEY) == "later"
+
+
 @pytest.mark.parametrize("saved", [1, 2])
 def test_a_replica_with_old_files_does_not_win_by_the_files_of_its_sibling(saved):
     cluster = Cluster(0, (2, 0, 0), cluster_node_timeout=TIMEOUT_MS, **SNAPSHOTS)

@@ -167,7 +167,9 @@ def test_an_empty_sync_is_saved_if_the_file_may_have_deleted_keys() -> None:
     assert is_saved_after_sync(restarted)
 
 
-@pytest.mark.parametrize("directives", [{"save": ()}, {"appendonly": True}], ids=["no-files", "aof"])
+@pytest.mark.parametrize(
+    "directives", [{"save": (), "rdb_del_sync_files": True}, {"appendonly": True}], ids=["no-files", "aof"]
+)
 def test_a_full_sync_is_not_saved_if_a_restart_needs_no_snapshot(directives: dict[str, object]) -> None:
     pair = Pair(1, **directives)
     pair.write(b"SET", b"key", b"1")
