@@ -29,7 +29,9 @@ def _schedule(text: str) -> Schedule:
 
 def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(prog="python -m tests.bench.schedules", description=__doc__)
-    parser.add_argument("--servers", nargs="+", choices=NAMES, help="a number is a release")
+    parser.add_argument(
+        "--servers", nargs="+", choices=NAMES, help="a number is a release; sim and twin are simulated"
+    )
     group = parser.add_argument_group("staged schedules")
     group.add_argument("--schedules", nargs="+", choices=staged.SCHEDULES, default=list(staged.SCHEDULES))
     group.add_argument("--runs", type=int, default=3, help="of each schedule on each server")

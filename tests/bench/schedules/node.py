@@ -12,7 +12,7 @@ KILL_AFTER_MS = 5000
 """A node may refuse to stop, as when it cannot save."""
 RETRY_AFTER_MS = 1000
 """A node that keeps exiting by itself is started this often."""
-SLOWEST_START_MS = 600
+SLOWEST_START_MS = 800
 """With a slower start, a brief absence could reach the node timeout."""
 
 

@@ -7,6 +7,7 @@ milliseconds, so the same batch can be found in the runs of two servers.
 from __future__ import annotations
 
 from dataclasses import dataclass, field
+from itertools import groupby
 
 from tests.bench.schedules.schedule import seconds
 
@@ -16,7 +17,7 @@ FIRST_BATCH = -1
 
 @dataclass
 class ShardOutcome:
-    """Sets of batches."""
+    """The fate of its batches."""
 
     written: set[int] = field(default_factory=set)
     """Their new key was acknowledged."""
@@ -28,6 +29,8 @@ class ShardOutcome:
     """Their new key exists in the end."""
     old_keys: set[int] = field(default_factory=set)
     """Their old key exists in the end."""
+    served_by: dict[int, str] = field(default_factory=dict)
+    """The node that has acknowledged each."""
 
     @property
     def kept(self) -> set[int]:
@@ -44,6 +47,13 @@ class ShardOutcome:
     @property
     def down_ms(self) -> int:
         return sum(self.failed.values())
+
+    @property
+    def timeline(self) -> str:
+        """Since when each node has served the shard, or it was down."""
+        states = self.served_by | dict.fromkeys(self.failed, "down")
+        spans = groupby(sorted(states), states.get)
+        return " ".join(f"{state}@{seconds(next(batches))}" for state, batches in spans)
 
 
 @dataclass(frozen=True)

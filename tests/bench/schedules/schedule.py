@@ -23,7 +23,7 @@ PERSISTENCE = {
     "no-files": {"save": ""},
 }
 _SETTINGS = re.compile(rf"({'|'.join(PERSISTENCE)}), sync delay (\d+)")
-_MACHINE = re.compile(r"(m\d+)=([a-z]\d(?:\+[a-z]\d)*)")
+_MACHINE = re.compile(r"(m\d+)=([abc]\d(?:\+[abc]\d)*)")
 _EVENT = re.compile(r"(\d+\.\d) ([a-z-]+)((?: m\d+)+)(?: for (\d+\.\d))?(?: from (\d+\.\d))?")
 
 
@@ -125,6 +125,8 @@ class Schedule:
     @classmethod
     def parse(cls, text: str) -> Schedule:
         """Read the text form. Raises ValueError."""
+        if ";" not in text:
+            raise ValueError("a schedule needs settings and machines")
         settings, layout, *lines = (" ".join(part.split()) for part in text.split(";"))
         persistence, sync_delay = _match(_SETTINGS, settings)
         pairs = (_match(_MACHINE, word) for word in layout.split())

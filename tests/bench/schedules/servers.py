@@ -22,8 +22,11 @@ from tests.bench.schedules.schedule import Schedule
 from tests.bench.servers import PROGRAMS
 from tests.processes.launcher import SHOAL, forking_release
 from tests.processes.releases import RELEASES, installed
+from tests.sim.twins.trial import simulate
 
-NAMES = (*PROGRAMS, *RELEASES)
+SIMULATED = ("sim", "twin")
+"""The simulator's nodes, as they are and with Redis's rules."""
+NAMES = (*PROGRAMS, *RELEASES, *SIMULATED)
 PAUSES_SECONDS = (0, 2, 5, 10, 20)
 """Before each attempt at a run. A worker that pauses relieves the machine that made its run fall behind."""
 
@@ -53,8 +56,15 @@ def _play_on_processes(command: tuple[str, ...], schedule: Schedule, number: int
     raise FellBehindError("; ".join(reasons))
 
 
+def _play_in_simulator(schedule: Schedule, number: int, *, is_twin: bool) -> Played:
+    log: list[str] = []
+    return Played(simulate(schedule, number, log, is_twin=is_twin), log)
+
+
 def _prepare(name: str, stack: ExitStack) -> Play:
     """Shoal's nodes are forked after their imports, so that they start almost as fast as Redis."""
+    if name in SIMULATED:
+        return partial(_play_in_simulator, is_twin=name == "twin")
     if name in RELEASES:
         home = Path(stack.enter_context(tempfile.TemporaryDirectory()))
         return partial(_play_on_processes, stack.enter_context(installed(name, home)))
@@ -67,9 +77,18 @@ def _prepare(name: str, stack: ExitStack) -> Play:
 
 
 def _prepare_worker() -> None:
-    """Let a worker that is terminated end its nodes first."""
+    """Leave an interrupt to the parent, which terminates the pool."""
     signal.signal(signal.SIGINT, lambda *_: None)
+    signal.signal(signal.SIGTERM, signal.SIG_DFL)
+
+
+def _work(play: Play, schedule: Schedule, number: int) -> Played:
+    """A worker that is terminated ends its nodes first. An idle one could sleep through a handler."""
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
+    try:
+        return play(schedule, number)
+    finally:
+        signal.signal(signal.SIGTERM, signal.SIG_DFL)
 
 
 @contextmanager
@@ -79,7 +98,7 @@ def started(names: Sequence[str], jobs: int) -> Iterator[dict[str, Submit]]:
     def workers_for(play: Play) -> Submit:
         forking = multiprocessing.get_context("fork")  # the workers inherit the preloaded servers
         pool = stack.enter_context(forking.Pool(jobs, _prepare_worker))
-        return lambda schedule, number: pool.apply_async(play, (schedule, number))
+        return lambda schedule, number: pool.apply_async(_work, (play, schedule, number))
 
     with ExitStack() as stack:
         plays = {name: _prepare(name, stack) for name in names}

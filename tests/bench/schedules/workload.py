@@ -92,6 +92,7 @@ class Workload:
                 record.deleted.add(batch)
             if replies[:1] == ["OK"]:
                 record.written.add(batch)
+                record.served_by[batch] = node.name
                 record.failed.pop(batch, None)
                 self.owners[shard] = node
             elif node is owner:

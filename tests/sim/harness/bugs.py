@@ -24,6 +24,7 @@ SUBJECTS = (
     "plain",
     "planned",
     "shared_state",
+    "twins",
 )
 
 Plant = Callable[["MonkeyPatch"], None]

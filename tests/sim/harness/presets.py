@@ -5,6 +5,7 @@ from __future__ import annotations
 from functools import cache
 from random import Random
 
+from tests.bench.schedules.generator import generate
 from tests.sim.absences.trial import Absence
 from tests.sim.costs.trial import Restarts
 from tests.sim.layout_runs import trial as bootstrap
@@ -15,6 +16,7 @@ from tests.sim.planned.coverage import report_coverage
 from tests.sim.planned.operations import OPERATIONS
 from tests.sim.planned.pending import PENDING
 from tests.sim.planned.stalls import StalledTrial
+from tests.sim.twins.trial import Twins
 
 SEEDS_PER_MIGRATION = 1000
 """More than any migration has steps."""
@@ -43,6 +45,7 @@ PRESETS = {
     "planned": lambda seed, only, is_durable: planned.Trial(seed, only.split(), is_durable=is_durable),
     "restarts": lambda seed, only, is_durable: Restarts(seed, has_crashes=only == "crashes"),
     "stalls": lambda seed, only, is_durable: StalledTrial(seed, only.split(), is_durable=is_durable),
+    "twins": lambda seed, only, is_durable: Twins(generate(seed)),
 }
 """Each returns a trial, which has a `cluster` and can `run`."""
 MIX = (

@@ -44,10 +44,10 @@ def test_the_totals_survive_an_interrupt(capsys) -> None:
     assert "acknowledged writes 0 1,234 1,234" in " ".join(capsys.readouterr().out.split())
 
 
-def test_the_mix_has_every_preset_and_favors_planned_operations() -> None:
+def test_the_mix_has_every_preset_that_must_pass_and_favors_planned_operations() -> None:
     runs = [mixed_run(number) for number in range(7, 7 + len(MIX))]
     presets = Counter(settings.preset for settings, _ in runs)
-    assert presets.keys() == {"", *PRESETS}
+    assert presets.keys() == {"", *PRESETS} - {"twins"}  # some of its seeds differ by design
     assert presets["planned"] >= len(runs) / 4
     assert len({seed for _, seed in runs}) == len(runs)
 
