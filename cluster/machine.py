@@ -454,6 +454,7 @@ class ClusterMachine:
             if context.durable_state is None:
                 empty_restart.feign_failure_if_empty(context)  # it restarted without the directive
         empty_restart.advance(context)
+        volatile_nodes.follow_role(context)
         own_role.follow_successor(context)
         if context.view.promoted_replicas:
             own_role.follow_promoted_replica(context)

@@ -184,6 +184,10 @@ class Dataset(Protocol):
         """The ancestry of the snapshot that a restart would load. It is empty if there is none."""
         ...
 
+    def is_snapshot_incidental(self) -> bool:
+        """Whether no client or rule has asked for the newest snapshot. Only a primary would load it."""
+        ...
+
     def position(self) -> StreamPosition:
         """The end of the replication stream, without the pings that this node has last added to it."""
         ...

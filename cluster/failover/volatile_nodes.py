@@ -1,6 +1,7 @@
 """Tracks the nodes that lose their data with their process, so that their shard does not wait for them.
 
 A node is *volatile* if it has neither save rules nor an AOF, has loaded no keys and has saved no snapshot.
+An incidental one, as of a full sync, counts only while the node is a primary.
 It says so in its headers. The shard's other nodes keep that in nodes.conf, for after their own restart.
 Any other node, and one that cannot say, may come back with data.
 
@@ -25,8 +26,23 @@ def start(context: Context) -> None:
 
 def note_own_files(context: Context) -> None:
     """Stop being volatile. The announcement cannot wait, because SHUTDOWN SAVE exits right after its save."""
-    if context.myself.is_volatile:
-        context.myself.is_volatile = False
+    if not _has_incidental_file(context):
+        _announce(context, is_volatile=False)
+
+
+def follow_role(context: Context) -> None:
+    """With an incidental snapshot, be volatile exactly as a replica. Runs after every event."""
+    if _has_incidental_file(context):
+        _announce(context, is_volatile=context.myself.is_replica)
+
+
+def _has_incidental_file(context: Context) -> bool:
+    return not context.settings.has_persistence and context.dataset.is_snapshot_incidental()
+
+
+def _announce(context: Context, *, is_volatile: bool) -> None:
+    if context.myself.is_volatile != is_volatile:
+        context.myself.is_volatile = is_volatile
         pings.broadcast_pong(context)
 
 

@@ -123,6 +123,9 @@ class Stage:
     def sizes(self) -> tuple[int, int]:
         return 0, 0
 
+    def is_snapshot_incidental(self) -> bool:
+        return False
+
     def is_empty(self) -> bool:
         return not self.keys
 

@@ -9,6 +9,10 @@ The rule:
 - A placed file that the node does not load becomes a kept copy at once.
 - One that it loads is kept if a full sync or a drain is about to delete its keys (see `last_copy.py`).
   Until that is decided, the node's snapshots count as placed too.
+
+The signature also shows whether the node's own file is *incidental*: saved for a full sync or a failover, by
+a node without persistence. Such data may be of any age, and Redis serves it only on a primary. So a replica
+deletes that file at its start. Otherwise its empty primary would yield to it.
 """
 
 from __future__ import annotations
@@ -30,8 +34,9 @@ if TYPE_CHECKING:
     from shoal.node.server.server import Server
 
 SIGNATURE = b"shoal-saved-by"
+INCIDENTAL = b"shoal-incidental"
 HEADER_BYTES = 512
-"""The signature lies within these first bytes."""
+"""Both fields lie within these first bytes."""
 
 
 def next_save_ms(server: Server) -> int:
@@ -45,14 +50,28 @@ def signature_fields(server: Server, save_ms: int) -> dict[bytes, bytes]:
     if server.cluster is None:
         return {}
     author = "placed" if server.replication.last_copy.has_placed_data else server.cluster.view.myself.id
-    return {SIGNATURE: b"%b/%d" % (author.encode(), save_ms)}
+    fields = {SIGNATURE: b"%b/%d" % (author.encode(), save_ms)}
+    return fields | {INCIDENTAL: b"1"} if server.rdb.is_incidental else fields
 
 
 def protect(server: Server, log: Log, disk: Disk, saved: SavedConfig) -> None:
-    """Before loading: see that a placed snapshot is not overwritten unnoticed. Raises LoadingFailed."""
+    """Before loading: see that a placed snapshot is not overwritten unnoticed. Raises LoadingFailed.
+
+    A replica also deletes its own snapshot here, if that is incidental.
+    """
     config = server.config
+    if not config.dbfilename:
+        return
     path = Path(config.dir) / config.dbfilename
-    if not config.dbfilename or not _is_placed(disk, path, saved):
+    try:
+        header = _read_header(disk, path)
+    except OSError:
+        return
+    if not _is_placed(header.get(SIGNATURE, b""), saved):
+        server.rdb.is_incidental = INCIDENTAL in header and not (config.save or config.appendonly)
+        if server.rdb.is_incidental and saved.is_replica:
+            log.notice(f"Deleting {path}, which this node without persistence has saved for replication.")
+            disk.discard(path)
         return
     found = f"{path} is not the snapshot that this node has saved last."
     if not config.appendonly:
@@ -68,29 +87,26 @@ def protect(server: Server, log: Log, disk: Disk, saved: SavedConfig) -> None:
         server.replication.last_copy.unreported_copy = str(kept)
 
 
-def _is_placed(disk: Disk, path: Path, saved: SavedConfig) -> bool:
-    """Whether the file exists, and is not this node's last save. Earlier releases have signed none."""
-    try:
-        signature = _read_signature(disk, path)
-    except OSError:
-        return False
+def _is_placed(signature: bytes, saved: SavedConfig) -> bool:
+    """Whether a file with this signature is not this node's last save. Earlier releases have signed none."""
     if not signature:
         return bool(saved.last_save_ms)
     author, _, save_ms = signature.partition(b"/")
     return author != saved.own_id.encode() or not save_ms.isdigit() or int(save_ms) < saved.last_save_ms
 
 
-def _read_signature(disk: Disk, path: Path) -> bytes:
-    """Return a file's signature, if it has one. Raises OSError."""
+def _read_header(disk: Disk, path: Path) -> dict[bytes, bytes]:
+    """Return the auxiliary fields at the start of a file. Raises OSError."""
     with disk.open_to_read(path) as file:
         header = file.read(HEADER_BYTES)
     reader = RdbReader(verify_checksum=False)
+    fields = {}
     with suppress(RdbError):
         for at in range(len(header)):  # so that an error behind the signature does not hide it
             for event in reader.feed(header[at : at + 1]):
-                if type(event) is Auxiliary and event.name == SIGNATURE:
-                    return event.value
-    return b""
+                if type(event) is Auxiliary:
+                    fields[event.name] = event.value
+    return fields
 
 
 def _move_aside(server: Server, disk: Disk, path: Path) -> Path:

@@ -81,9 +81,11 @@ class RdbSaver:
         self._ancestry_at_start = server.replication.positions.segments()
         self._started_at = self.disk.system.steady_ms() // 1000
         self._taken_ms = server.keyspace.steady_ms
+        is_incidental = server.rdb.is_next_incidental and waiting is None and not is_last
+        server.rdb.is_next_incidental = False
         try:
             self._running = SnapshotFile(
-                self._encoder(snapshot_fields(server.context, server.replication.stream)),
+                self._encoder(snapshot_fields(server.context, server.replication.stream), is_incidental),
                 self.disk,
                 lambda writer_pid: self._temporary(os.getpid() if is_last else writer_pid),
                 incremental_fsync=server.config.rdb_save_incremental_fsync,
@@ -241,9 +243,10 @@ class RdbSaver:
         self._record_file(self.path, ancestry)
         return True
 
-    def _signed(self, auxiliary: dict[bytes, bytes]) -> dict[bytes, bytes]:
+    def _signed(self, auxiliary: dict[bytes, bytes], is_incidental: bool = False) -> dict[bytes, bytes]:
         """Return the fields with a new signature near their start (see placed_snapshot.py)."""
         self._save_ms = next_save_ms(self.server)
+        self.server.rdb.is_incidental = is_incidental
         return basic_fields(self.server.keyspace) | signature_fields(self.server, self._save_ms) | auxiliary
 
     def _record_file(self, path: Path, ancestry: list[Segment]) -> None:
@@ -261,11 +264,12 @@ class RdbSaver:
         if self.server.cluster is not None:
             self.server.cluster.snapshot_taken()
 
-    def _encoder(self, auxiliary: dict[bytes, bytes]) -> SnapshotEncoder:
+    def _encoder(self, auxiliary: dict[bytes, bytes], is_incidental: bool = False) -> SnapshotEncoder:
         keyspace = self.server.keyspace
         config = self.server.config
+        fields = self._signed(auxiliary, is_incidental)
         return SnapshotEncoder.rdb(
-            keyspace, self._signed(auxiliary), checksum=config.rdbchecksum, compress=config.rdbcompression
+            keyspace, fields, checksum=config.rdbchecksum, compress=config.rdbcompression
         )
 
     def _temporary(self, pid: int) -> Path:

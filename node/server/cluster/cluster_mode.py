@@ -431,7 +431,7 @@ class ClusterMode:
             case SaveSnapshot():
                 may_start = self._context.arbiter.may_start(DatasetJob.SCHEDULED_SAVE)
                 if may_start or self._context.gates.is_primary:  # a replica asks again after the running save
-                    save_soon(self._context)
+                    save_soon(self._context, self._replication.rdb)
             case ReplicaLockedOut(node):
                 self._obligations.locked_out.add(node)
             case TryLogin() if self.trial_login is not None:

@@ -57,6 +57,9 @@ class ServerDataset:
     def saved_segments(self) -> list[Segment]:
         return [] if self._config.appendonly else self._replication.positions.in_snapshot
 
+    def is_snapshot_incidental(self) -> bool:
+        return self._replication.rdb.is_incidental
+
     def position(self) -> StreamPosition:
         return self._replication.positions.position()
 

@@ -59,6 +59,10 @@ class RdbState:
     """`Keyspace.changes` just after the last full sync."""
     is_older_than_load: bool = False
     """Whether the dataset was loaded from the AOF after the last save. That load counts as no change."""
+    is_incidental: bool = False
+    """Whether the newest snapshot is one that neither a client nor a `save` rule has asked for."""
+    is_next_incidental: bool = False
+    """The same for the scheduled save."""
 
     @property
     def has_current_snapshot(self) -> bool:
@@ -117,10 +121,12 @@ def saves_for_replication(context: ServerContext) -> bool:
     return not config.appendonly and (bool(config.save) or keeps_sync_file)
 
 
-def save_soon(context: ServerContext) -> None:
+def save_soon(context: ServerContext, rdb: RdbState) -> None:
     """If `saves_for_replication`, begin a snapshot in this turn, or else at the first tick that allows it."""
     if not saves_for_replication(context):
         return
+    if not context.arbiter.is_scheduled(DatasetJob.SCHEDULED_SAVE):
+        rdb.is_next_incidental = not context.config.save
     context.arbiter.schedule(DatasetJob.SCHEDULED_SAVE)
     # After a failure, the tick paces the attempts.
     may_save = context.gates.last_save_ok and not context.disk_watch.is_hung

@@ -147,7 +147,7 @@ class FullSyncReceiver:
         """
         if must_save:
             self._rdb.changes_synced = self._context.keyspace.changes
-            save_soon(self._context)
+            save_soon(self._context, self._rdb)
         else:
             self._positions.in_snapshot = self._positions.segments()
 

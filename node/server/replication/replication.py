@@ -84,7 +84,7 @@ class Replication:
         self._aof = aof
         self._blocked = blocked
         self._replay = replay
-        self._rdb = rdb
+        self.rdb = rdb
         self._on_demotion = on_demotion
         self.stream = stream
         self.history = stream.history
@@ -212,7 +212,7 @@ class Replication:
         if has_aof:
             has_current_files = self._aof.is_whole and self._aof.error is None
         else:
-            has_current_files = self._rdb.has_current_snapshot
+            has_current_files = self.rdb.has_current_snapshot
         # This runs before every event of the cluster, and keywords would double the cost of the call.
         return ReplicationProgress(
             self.history.offset,
@@ -232,7 +232,7 @@ class Replication:
     def reported_link_state(self) -> LinkState:
         """The state of the primary link for INFO and ROLE. A full sync lasts until the RDB file has it."""
         assert self.primary_link is not None
-        is_unsaved = self.primary_link.is_connected and self._rdb.is_saving_full_sync
+        is_unsaved = self.primary_link.is_connected and self.rdb.is_saving_full_sync
         return LinkState.SYNC if is_unsaved else self.primary_link.state
 
     def _drop_primary_link(self, reason: str) -> None:
@@ -305,7 +305,7 @@ class Replication:
         """
         if self._loaded_offset is not None:
             return self._loaded_offset == stop.offset
-        had_keys = bool(len(self._context.keyspace) or self._rdb.keys_expired)
+        had_keys = bool(len(self._context.keyspace) or self.rdb.keys_expired)
         if stop.has_keys is None:
             return had_keys or bool(self.positions.loaded.segments)  # lost files leave no ancestry
         return had_keys == stop.has_keys

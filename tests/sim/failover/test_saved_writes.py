@@ -210,7 +210,17 @@ def test_a_replica_reports_its_full_sync_only_once_its_snapshot_has_it():
     [({}, 1), ({"rdb_del_sync_files": True}, 0), ({"repl_diskless_load": "swapdb"}, 0)],
     ids=["default", "rdb-del-sync-files", "repl-diskless-load"],
 )
-def test_a_replica_without_persistence_keeps_the_file_of_a_full_sync_as_in_redis(directives, keys):
+def test_a_promoted_replica_without_persistence_has_the_file_of_its_full_sync_as_in_redis(directives, keys):
+    cluster, primary, replica = cache_after_a_full_sync(**directives)
+    cluster.ask(replica, "CLUSTER", "FAILOVER")
+    cluster.run(1000)
+    primary.kill()
+    replica.kill()
+    value_after_start(cluster, primary, replica)
+    assert len(replica.server.keyspace) == keys
+
+
+def cache_after_a_full_sync(**directives):
     cluster = Cluster(0, (1, 0, 0), **directives)
     primary, replica = cluster.shards[0]
     write(cluster, primary, "synced")
@@ -218,11 +228,33 @@ def test_a_replica_without_persistence_keeps_the_file_of_a_full_sync_as_in_redis
     replica.start()
     cluster.run(1000)
     write(cluster, primary, "streamed")
-    primary.kill()
-    replica.kill()
-    replica.start()
-    cluster.run(100)
-    assert len(replica.server.keyspace) == keys
+    return cluster, primary, replica
+
+
+def test_a_cache_does_not_come_back_with_the_last_full_sync_of_a_replica():
+    cluster, primary, replica = cache_after_a_full_sync()
+    assert primary.view.nodes[replica.id].is_volatile
+    shut_down(cluster, replica, primary)
+    assert value_after_start(cluster, primary, replica) is None
+    assert primary.server.is_primary
+
+
+def test_a_snapshot_that_a_client_has_asked_for_stays_on_a_replica_without_persistence():
+    cluster, primary, replica = cache_after_a_full_sync()
+    cluster.ask(replica, "SAVE")
+    shut_down(cluster, replica, primary)
+    assert value_after_start(cluster, primary, replica) == "streamed"
+
+
+def test_a_primary_that_has_only_the_file_of_a_full_sync_yields_to_its_replica():
+    cluster, former, primary = cache_after_a_full_sync()
+    cluster.ask(primary, "CLUSTER", "FAILOVER")
+    cluster.run(1000)
+    write(cluster, primary, "new")
+    shut_down(cluster, primary)
+    assert value_after_start(cluster, primary) == "new"
+    cluster.run(500)
+    assert former.view.nodes[primary.id].is_volatile
 
 
 def test_a_handover_in_a_cache_writes_no_file():
