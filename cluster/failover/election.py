@@ -117,7 +117,8 @@ def _should_ask_again(context: Context, primary: Node, is_manual: bool) -> bool:
     """Whether to request votes in another epoch, without waiting for the attempt to expire.
 
     How it arises: the replicas of two shards ask in the same epoch, a voter has already left our epoch, or
-    we claimed a slot that had just moved. Voters send no refusals.
+    we claimed a slot that had just moved. Or our primary is back without its data, and can vote now. Voters
+    send no refusals.
     Why it matters: the next attempt is four node timeouts away.
     The rule: once we see a sign of one of these, we ask again after a short random wait. A voter may vote
     for the same replica again. Redis does not, so late votes still count, each for its own epoch.
@@ -130,7 +131,7 @@ def _should_ask_again(context: Context, primary: Node, is_manual: bool) -> bool:
         may_be_denied = has_claim_changed and context.manual.is_forced
     else:
         is_epoch_taken = election.rival_epoch >= election.epoch or context.view.current_epoch > election.epoch
-        may_be_denied = has_claim_changed or is_epoch_taken
+        may_be_denied = has_claim_changed or is_epoch_taken or primary.failure.is_self_declared
     return may_be_denied and len(election.votes) < MAX_REQUESTS and context.now_ms >= election.repeat_at_ms
 
 

@@ -99,3 +99,15 @@ def test_an_empty_source_does_not_tell_a_reshard_that_its_slot_has_no_keys_left(
     restart(source)
     with pytest.raises(ReplyError, match="came back without its data"):
         cluster.ask(source, "CLUSTER", "GETKEYSINSLOT", 0, 10)
+
+
+def test_a_candidate_asks_again_once_its_empty_primary_is_back_to_vote():
+    cluster = Cluster(0, (1, 0, 0), cluster_node_timeout=5000)
+    primary, replica, voter, _ = cluster.nodes
+    cluster.ask_all(primary, [("SET", tag_of(0), "kept"), ("WAIT", 1, 0)])
+    voter.nodes_conf.error = OSError(28, "No space left on device")
+    primary.kill()
+    cluster.run(500)
+    assert not replica.server.is_primary
+    primary.start()
+    cluster.run_until(lambda: replica.server.is_primary, "it takes over", patience_ms=1000)
