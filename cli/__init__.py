@@ -11,7 +11,7 @@ Start with running.py. It parses the options with arguments.py, and runs the com
 - `torture`: testing a cluster under faults.
 - `local`: the processes and files of `shoal up`.
 - `supervisor`: ports, launching and control of local nodes, for all of the above.
-- `repair`, `migration`: repairing and moving slots.
+- `repair`, `planning`, `migration`: repairing slots, choosing which to move, and moving them.
 - `observe`, `diagnosis`, `live`: watching a cluster, explaining it, and showing it.
 - `settings`: comparing and copying the users, functions and directives of nodes.
 - `values`: reading values, so that those of two servers can be compared.

@@ -1,4 +1,4 @@
-"""Which slots go where. The tool and a cluster that keeps its own layout follow the same plans."""
+"""Moves of slots, and the arithmetic of shares, for the tool and for a cluster that keeps its own layout."""
 
 from __future__ import annotations
 

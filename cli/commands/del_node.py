@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import sys
-from collections import Counter
 from typing import TypeGuard
 
 import trio
@@ -17,11 +16,14 @@ from shoal.cli.errors import CliError, ConnectionLostError, ReplyError
 from shoal.cli.local.journal import Journal
 from shoal.cli.migration.capacity import require_durable_replicas, require_room
 from shoal.cli.migration.key_mover import MigrateOptions
-from shoal.cli.migration.plan_display import show_moves
-from shoal.cli.migration.plan_runner import move_slots, report_dry_run
+from shoal.cli.migration.plan_runner import move_slots
 from shoal.cli.migration.preparation import require_movable, resumed_moves
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Client, Credentials, connected
+from shoal.cli.planning.display import report_dry_run, show_plan
+from shoal.cli.planning.planner import Plan
+from shoal.cli.planning.proposal import Proposal, propose
+from shoal.cli.planning.request import for_shares
 from shoal.cli.tasks import POLL_SECONDS, for_each
 from shoal.cli.topology import planned
 from shoal.cli.topology.conditions import possible_winners, reported_conditions
@@ -33,11 +35,11 @@ from shoal.cli.topology.migrations import running_migrations
 from shoal.cli.topology.names import AlreadyReset, find_former_member
 from shoal.cli.topology.readiness import read_states
 from shoal.cli.topology.single_shard import check_may_split
-from shoal.cli.topology.slot_plans import plan_drain
 from shoal.cli.topology.views import LiveNode, Topology, Unreachable
 from shoal.cluster.plans import Move
 from shoal.support.error_texts import KnownError
 
+_THRESHOLD_PERCENT = 1
 _SYNC_START_SECONDS = 10.0
 _SYNC_SECONDS = 600.0
 _UNKNOWN_OPTION = (KnownError.SYNTAX, KnownError.UNKNOWN_SUBCOMMAND)
@@ -54,6 +56,7 @@ async def run_del_node(
     node_id: str,
     dry_run: bool,
     yes: bool,
+    by: str | None = None,
     force: bool = False,
     deletes_files: bool = False,
 ) -> None:
@@ -70,21 +73,26 @@ async def run_del_node(
                 raise CliError(f"Node {node} does not answer, and may have the only copy of keys. Start it.")
             _check_can_forget(cluster, node)
             await _check_owes_nothing(cluster, node, printer, force=force)
-        moves = await _plan_drain(cluster, node, printer) if _is_member(node, cluster) else []
+        proposal = Proposal(Plan())
+        if _is_member(node, cluster):
+            proposal = await _plan_drain(cluster, node, by, printer)
+        moves = proposal.moves
+        outcome: dict[str, Json] = {}
         if moves:
+            outcome = await show_plan(cluster, proposal, printer)
             check_may_split(cluster.view, printer)
         await require_durable_replicas(cluster, moves, printer, dry_run=dry_run)
         await require_room(cluster, moves, printer, force=force)
         if not isinstance(node, AlreadyReset):
             await warn_of_plan(cluster, _planned_result(cluster.view, node.entry.id, moves), printer)
         if dry_run:
-            report_dry_run(moves, printer)
+            report_dry_run(moves, outcome, printer)
             return
         drained: dict[str, Json] = {}
         if moves and not (yes or sys.stdin.isatty()):
             printer.line("Add --yes to move these slots.")
         elif moves and confirm(printer, "Move these slots and remove the node?", assume_yes=yes):
-            drained = await move_slots(cluster, moves, printer, options, force=force)
+            drained = await move_slots(cluster, moves, printer, options, force=force) | outcome
         if isinstance(node, Unreachable):
             await _forget_unreachable(cluster, node, printer)
             return
@@ -263,28 +271,26 @@ async def _require_synced(link: Client, printer: Printer, *, force: bool) -> Non
         await trio.sleep(POLL_SECONDS)
 
 
-async def _plan_drain(cluster: Cluster, node: LiveNode, printer: Printer) -> list[Move]:
-    """Plan and print the moves that spread a node's slots over the other primaries.
+async def _plan_drain(cluster: Cluster, node: LiveNode, by: str | None, printer: Printer) -> Proposal:
+    """Plan the moves that spread a node's slots over the other primaries.
 
     Slots that are already on their way out keep their targets.
     """
     is_exporting = any(each.source == node.id for each in await running_migrations(cluster))
     if not (node.entry.ranges or node.entry.migrating or is_exporting):
-        return []
+        return Proposal(Plan())
     open_slots = await require_movable(cluster, printer)
     if any(opened.source != node.id for opened in open_slots):
         raise CliError(f"Node {node.address} is not empty! Some slots are open; run shoal fix and try again.")
     view = cluster.view
     others = [other for other in view.primaries if other.id != node.id]
     targets = [other for other in others if other.entry.ranges] or others
-    moves = resumed_moves(open_slots)
-    stable = sorted(set(view.find(node.id).slots) - {opened.slot for opened in open_slots})
-    if targets and stable:
-        arriving = Counter(opened.target for opened in open_slots)
-        sizes = {other.id: other.slot_count + arriving[other.id] for other in targets}
-        moves += plan_drain(node.id, stable, sizes)
-    await show_moves(cluster, moves, printer)
-    return moves
+    started = resumed_moves(open_slots)
+    if not targets:
+        return Proposal(Plan(), started=started)
+    weights = {node.id: 0} | {other.id: 1 for other in targets}
+    request = for_shares(view, weights, _THRESHOLD_PERCENT, started=started, only_drain=True)
+    return await propose(cluster, request, printer, by=by, force=False, started=started)
 
 
 def _planned_result(view: Topology, node_id: str, moves: list[Move]) -> Topology:

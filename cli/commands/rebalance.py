@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from fractions import Fraction
 from functools import partial
 
@@ -13,8 +13,7 @@ from shoal.cli.errors import CliError
 from shoal.cli.local.journal import Journal
 from shoal.cli.migration.capacity import require_durable_replicas, require_room
 from shoal.cli.migration.key_mover import MigrateOptions
-from shoal.cli.migration.plan_display import show_moves
-from shoal.cli.migration.plan_runner import move_slots, report_dry_run
+from shoal.cli.migration.plan_runner import move_slots
 from shoal.cli.migration.preparation import (
     RESUMING,
     require_movable,
@@ -24,16 +23,15 @@ from shoal.cli.migration.preparation import (
 from shoal.cli.migration.saved_plans import encode_plan, remaining_moves
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Credentials
-from shoal.cli.tasks import for_each
+from shoal.cli.planning.display import NOTHING_MOVED, report_dry_run, show_outcome, show_plan
+from shoal.cli.planning.planner import Plan
+from shoal.cli.planning.proposal import Proposal, no_room, propose
+from shoal.cli.planning.request import for_shares
 from shoal.cli.topology.discovery import Cluster, open_cluster
-from shoal.cli.topology.health import OpenSlot
-from shoal.cli.topology.key_counts import bytes_to_move, keys_to_move
 from shoal.cli.topology.liveness import known_ids
 from shoal.cli.topology.planned import with_moves
 from shoal.cli.topology.single_shard import check_may_split
-from shoal.cli.topology.slot_plans import plan_by_load, plan_rebalance
 from shoal.cli.topology.views import Topology
-from shoal.cluster.plans import Move
 
 
 async def run_rebalance(
@@ -46,76 +44,75 @@ async def run_rebalance(
     use_empty_primaries: bool,
     threshold: float,
     by: str,
-    simulate: bool,
+    dry_run: bool,
     yes: bool = False,
     force: bool = False,
 ) -> None:
-    """Move the fewest slots that give every primary its share of the slots, keys or bytes.
+    """Give every primary its share of the slots, keys, bytes or load.
 
     Like redis-cli, it does not ask, even on a terminal: a script that is started there has one too.
     """
     async with open_cluster(seed, credentials) as cluster:
-        open_slots = await require_movable(cluster, printer)
+        started = resumed_moves(await require_movable(cluster, printer))
         view = cluster.view
         named = sorted(f"{view.find_member(text).entry.id}={weight}" for text, weight in weights)
-        request = f"rebalance {by} {threshold} {use_empty_primaries} {' '.join(named)}"
-        journal = Journal("slots", known_ids(view.nodes[0]), request)
-        moves = journal.read(partial(remaining_moves, view))
-        if moves is None:
+        command = f"rebalance {by} {threshold} {use_empty_primaries} {' '.join(named)}"
+        journal = Journal("slots", known_ids(view.nodes[0]), command)
+        remaining = journal.read(partial(remaining_moves, view))
+        if remaining is None:
             shares = _weights(view, weights, use_empty_primaries, printer)
-            moves = await _plan(cluster, open_slots, shares, by, threshold)
-            if moves:
+            request = for_shares(view, shares, threshold, started=started)
+            proposal = await propose(cluster, request, printer, by=by, force=force, started=started)
+            if proposal.moves:
                 total = float(sum(shares.values()))
                 printer.trace(f"Rebalancing across {count(len(shares), 'node')}. Total weight = {total:.2f}")
             elif use_empty_primaries:
                 _explain_no_empty_primary(view, printer)
         else:
             printer.warning(RESUMING)
+            proposal = Proposal(Plan(), started=remaining)
+        moves = proposal.moves
         if not moves:
-            if not simulate:
+            if not dry_run:
                 journal.delete()
-            _report_balanced(threshold, printer)
-            printer.document({"moved_slots": 0, "moved_keys": 0, "moves": []})
+            if remaining is None:
+                await _report_no_moves(cluster, proposal, threshold, printer)
+            else:
+                printer.ok("Nothing to move: that plan is finished.")
+                printer.document(NOTHING_MOVED)
             return
-        await show_moves(cluster, moves, printer)
+        outcome = await show_plan(cluster, proposal, printer)
         warn_of_emptied_primaries(view, moves, printer)
         ends_single_shard = check_may_split(view, printer)
-        await require_durable_replicas(cluster, moves, printer, dry_run=simulate)
+        await require_durable_replicas(cluster, moves, printer, dry_run=dry_run)
         await require_room(cluster, moves, printer, force=force)
         await warn_of_plan(cluster, with_moves(view, moves), printer)
-        if simulate:
-            report_dry_run(moves, printer)
+        if dry_run:
+            report_dry_run(moves, outcome, printer)
             return
         if ends_single_shard and not confirm(printer, "Split this shard?", assume_yes=yes):
-            printer.document({"moved_slots": 0, "moved_keys": 0, "moves": []})
+            printer.document(NOTHING_MOVED)
             return
         journal.save(encode_plan(view, moves))
         with journal.kept_alive():
-            printer.document(await move_slots(cluster, moves, printer, options, force=force))
+            printer.document(await move_slots(cluster, moves, printer, options, force=force) | outcome)
         journal.delete()
 
 
-async def _plan(
-    cluster: Cluster,
-    open_slots: Sequence[OpenSlot],
-    shares: Mapping[str, Fraction],
-    by: str,
-    threshold: float,
-) -> list[Move]:
-    """Plan to finish the open slots, and then to even out the rest."""
-    moves = resumed_moves(open_slots)
-    slots = _slots_after(cluster.view, moves, shares)
-    if by == "slots":
-        return moves + plan_rebalance(slots, shares, threshold)
-    return moves + plan_by_load(slots, await _measure(cluster, by), shares, threshold)
-
-
-def _report_balanced(threshold: float, printer: Printer) -> None:
-    if printer.is_brief:
+async def _report_no_moves(cluster: Cluster, proposal: Proposal, threshold: float, printer: Printer) -> None:
+    """Say why nothing moves. Raises CliError if only evictions would help."""
+    plan = proposal.plan
+    if plan.full:
+        raise no_room(cluster.view, plan.full[0])
+    outcome = await show_outcome(cluster, proposal, printer) if proposal.costs or not plan.is_even else {}
+    if not plan.is_even:
+        printer.line("Nothing to move: no plan would make the shards clearly more even.")
+    elif printer.is_brief:
         printer.ok(f"Nothing to move: every primary is within {threshold:g}% of its share.")
     else:
         text = f"*** No rebalancing needed! All nodes are within the {threshold:.2f}% threshold."
         printer.line(text, "\x1b[33;1m")
+    printer.document(NOTHING_MOVED | outcome)
 
 
 def _explain_no_empty_primary(view: Topology, printer: Printer) -> None:
@@ -127,30 +124,6 @@ def _explain_no_empty_primary(view: Topology, printer: Printer) -> None:
         "No primary is empty: one that gives away its last slot becomes a replica. To make a replica an "
         f"empty primary, run: shoal del-node {seed} REPLICA && shoal add-node REPLICA {seed}"
     )
-
-
-async def _measure(cluster: Cluster, by: str) -> dict[int, int]:
-    """Return the keys or bytes of each slot on its owner."""
-    measure = keys_to_move if by == "keys" else bytes_to_move
-    primaries = cluster.view.primaries
-    columns = await for_each(primaries, lambda node: measure(cluster, node.id, node.slots))
-    loads: dict[int, int] = {}
-    for node, column in zip(primaries, columns, strict=True):
-        loads.update(zip(node.slots, column, strict=True))
-    return loads
-
-
-def _slots_after(
-    view: Topology, moves: Sequence[Move], shares: Mapping[str, Fraction]
-) -> dict[str, list[int]]:
-    """Return the slots that each participating node will own after `moves`."""
-    owner = {slot: node.id for node in view.primaries for slot in node.slots}
-    owner.update({slot: move.target for move in moves for slot in move.slots})
-    slots: dict[str, list[int]] = {node_id: [] for node_id in shares}
-    for slot, node_id in owner.items():
-        if node_id in slots:
-            slots[node_id].append(slot)
-    return slots
 
 
 def _weights(

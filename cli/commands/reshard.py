@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import sys
 from collections.abc import Sequence
 from functools import partial
@@ -14,8 +15,7 @@ from shoal.cli.errors import CliError
 from shoal.cli.local.journal import Journal
 from shoal.cli.migration.capacity import require_durable_replicas, require_room
 from shoal.cli.migration.key_mover import MigrateOptions
-from shoal.cli.migration.plan_display import show_moves
-from shoal.cli.migration.plan_runner import move_slots, report_dry_run
+from shoal.cli.migration.plan_runner import move_slots
 from shoal.cli.migration.preparation import (
     RESUMING,
     require_movable,
@@ -25,6 +25,10 @@ from shoal.cli.migration.preparation import (
 from shoal.cli.migration.saved_plans import encode_plan, remaining_moves
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Credentials
+from shoal.cli.planning.display import NOTHING_MOVED, report_dry_run, show_moves, show_outcome
+from shoal.cli.planning.planner import Plan, plan_slots
+from shoal.cli.planning.proposal import Proposal, propose
+from shoal.cli.planning.request import for_count, for_slots
 from shoal.cli.topology.databases import home_slot_ranges, moving_databases
 from shoal.cli.topology.discovery import Cluster, open_cluster
 from shoal.cli.topology.health import OpenSlot, format_ranges, print_node
@@ -32,10 +36,9 @@ from shoal.cli.topology.liveness import known_ids
 from shoal.cli.topology.names import NodeNames
 from shoal.cli.topology.planned import with_moves
 from shoal.cli.topology.single_shard import check_may_split
-from shoal.cli.topology.slot_plans import plan_named_slots, plan_reshard
 from shoal.cli.topology.views import LiveNode, SlotRange, Topology, slots_in
 from shoal.cluster.plans import Move
-from shoal.cluster.slots import slot_ranges
+from shoal.cluster.slots import key_slot, slot_ranges
 
 _QUESTIONS = {
     "--slots": ("How many slots?", "How many slots do you want to move (from 1 to 16384)?"),
@@ -57,60 +60,82 @@ async def run_reshard(
     count: int | None,
     ranges: Sequence[SlotRange],
     databases: Sequence[int] = (),
+    keys: Sequence[str] = (),
     dry_run: bool,
     yes: bool,
     force: bool,
 ) -> None:
-    """Move `count` slots, those in `ranges`, or those that take `databases` along, to one node."""
+    """Move `count` slots, those in `ranges`, or those of `databases` or `keys`, to one node."""
     async with open_cluster(seed, credentials) as cluster:
         open_slots = await require_movable(cluster, printer)
         view = cluster.view
         if databases:
             ranges = home_slot_ranges(view, databases)
-        lacks_count = count is None and not ranges
-        lacks_sources = not (sources or ranges)
-        if (lacks_count or lacks_sources or not target) and printer.is_brief and sys.stdin.isatty():
-            _list_primaries(view, printer)
-        if lacks_count:
-            count = int(_ask("--slots", printer))
-        names = NodeNames(seed, credentials)
-        if not target:
-            target = await names.translate(_ask("--to", printer))
-        if lacks_sources:
-            sources = await names.translate_list(_ask("--from", printer))
+        if keys:
+            ranges = slot_ranges(sorted({key_slot(os.fsencode(key)) for key in keys}))
+        count, sources, target = await _complete(cluster, count, sources, target, bool(ranges), printer)
         request = f"reshard {count} from {sources} to {view.find_member(target).entry.id}"
         journal = Journal("slots", known_ids(view.nodes[0]), request)
-        moves = journal.read(partial(remaining_moves, view))
-        if moves is None:
+        remaining = journal.read(partial(remaining_moves, view))
+        if remaining is not None:
+            printer.warning(RESUMING)
+            proposal = Proposal(Plan(), started=remaining)
+        else:
             destination = view.find_primary(target)
             donors = _find_sources(view, sources or "all", destination)
-            moves = _plan(donors, destination, count, ranges, open_slots)
-            await _show_plan(cluster, moves, destination, printer)
-        else:
-            printer.warning(RESUMING)
-            if moves:
-                await _show_plan(cluster, moves, view.find(moves[0].target), printer)
+            if ranges:
+                proposal = _plan_ranges(donors, destination, ranges, open_slots)
+            else:
+                proposal = await _plan_count(cluster, donors, destination, count or 0, open_slots, printer)
+        moves = proposal.moves
         if not moves:
             if not dry_run:
                 journal.delete()
             printer.ok("Nothing to move: the target has these slots already.")
-            printer.document({"moved_slots": 0, "moved_keys": 0, "moves": []})
+            printer.document(NOTHING_MOVED)
             return
+        await _show_moves(cluster, moves, printer)
+        # Whoever names the slots knows the outcome.
+        outcome = await show_outcome(cluster, proposal, printer) if dry_run or not ranges else {}
+        warn_of_emptied_primaries(view, moves, printer)
         check_may_split(view, printer)
         await require_durable_replicas(cluster, moves, printer, dry_run=dry_run)
         await require_room(cluster, moves, printer, force=force)
         await warn_of_plan(cluster, with_moves(view, moves), printer)
         if dry_run:
-            report_dry_run(moves, printer)
+            report_dry_run(moves, outcome, printer)
             return
         if not confirm(printer, _question("--yes", printer), assume_yes=yes):
-            printer.document({"moved_slots": 0, "moved_keys": 0, "moves": []})
+            printer.document(NOTHING_MOVED)
             return
         if not ranges:  # named slots need no journal
             journal.save(encode_plan(view, moves))
         with journal.kept_alive():
-            printer.document(await move_slots(cluster, moves, printer, options, force=force))
+            printer.document(await move_slots(cluster, moves, printer, options, force=force) | outcome)
         journal.delete()
+
+
+async def _complete(
+    cluster: Cluster,
+    count: int | None,
+    sources: str | None,
+    target: str | None,
+    has_ranges: bool,
+    printer: Printer,
+) -> tuple[int | None, str | None, str]:
+    """Return the count, the sources and the target. Ask for those that are needed and missing."""
+    lacks_count = count is None and not has_ranges
+    lacks_sources = not (sources or has_ranges)
+    if (lacks_count or lacks_sources or not target) and printer.is_brief and sys.stdin.isatty():
+        _list_primaries(cluster.view, printer)
+    if lacks_count:
+        count = int(_ask("--slots", printer))
+    names = NodeNames(cluster.seed, cluster.credentials)
+    if not target:
+        target = await names.translate(_ask("--to", printer))
+    if lacks_sources:
+        sources = await names.translate_list(_ask("--from", printer))
+    return count, sources, target
 
 
 def _find_sources(view: Topology, text: str, destination: LiveNode) -> list[LiveNode]:
@@ -123,48 +148,48 @@ def _find_sources(view: Topology, text: str, destination: LiveNode) -> list[Live
     return list({node.id: node for node in donors}.values())
 
 
-def _plan(
+def _plan_ranges(
     donors: Sequence[LiveNode],
     destination: LiveNode,
-    count: int | None,
     ranges: Sequence[SlotRange],
     open_slots: Sequence[OpenSlot],
-) -> list[Move]:
-    """Plan the moves for the given ranges, or for `count` slots.
+) -> Proposal:
+    """Plan to move exactly these slots. Naming one that is open towards another node is an error."""
+    wanted = list(slots_in(ranges))
+    elsewhere = {opened.slot: opened.target for opened in open_slots if opened.target != destination.id}
+    for slot in elsewhere.keys() & set(wanted):
+        raise CliError(
+            f"slot {slot} is on its way to {elsewhere[slot]}; finish that first with "
+            f"--to {elsewhere[slot]} --ranges {slot}"
+        )
+    owned = {node.id: node.slots for node in (*donors, destination)}
+    return Proposal(plan_slots(for_slots(owned, destination.id, wanted)))
 
-    Slots that an earlier run left open towards the target come first and count as part of `count`.
 
-    Slots open towards another node are left alone; naming one of them is an error.
+async def _plan_count(
+    cluster: Cluster,
+    donors: Sequence[LiveNode],
+    destination: LiveNode,
+    count: int,
+    open_slots: Sequence[OpenSlot],
+    printer: Printer,
+) -> Proposal:
+    """Plan to move `count` slots.
+
+    Those that an earlier run left open towards the target come first, and count. Other open slots stay.
     """
-    elsewhere = {opened.slot: opened for opened in open_slots if opened.target != destination.id}
-    slots = {node.id: node.slots for node in donors}
-    if ranges:
-        wanted = list(slots_in(ranges))
-        for slot in elsewhere.keys() & set(wanted):
-            raise CliError(
-                f"slot {slot} is on its way to {elsewhere[slot].target}; finish that first with "
-                f"--to {elsewhere[slot].target} --ranges {slot}"
-            )
-        return plan_named_slots({**slots, destination.id: destination.slots}, destination.id, wanted)
-    first = resumed_moves(
-        [opened for opened in open_slots if opened.target == destination.id and opened.source in slots]
-    )
-    started = {slot for move in first for slot in move.slots}
-    rest = {
-        source: [slot for slot in own if slot not in started and slot not in elsewhere]
-        for source, own in slots.items()
-    }
-    return first + plan_reshard(rest, destination.id, (count or 0) - len(started))
+    opened = {each.slot for each in open_slots}
+    stable = {node.id: [slot for slot in node.slots if slot not in opened] for node in donors}
+    arriving = [each for each in open_slots if each.target == destination.id and each.source in stable]
+    request = for_count(stable, destination.id, count - len(arriving))
+    return await propose(cluster, request, printer, by="slots", force=False, started=resumed_moves(arriving))
 
 
-async def _show_plan(
-    cluster: Cluster, moves: Sequence[Move], destination: LiveNode, printer: Printer
-) -> None:
+async def _show_moves(cluster: Cluster, moves: Sequence[Move], printer: Printer) -> None:
     if printer.is_brief:
         await show_moves(cluster, moves, printer)
     else:
-        _show_plan_as_redis_cli(cluster.view, moves, destination, printer)
-    warn_of_emptied_primaries(cluster.view, moves, printer)
+        _show_plan_as_redis_cli(cluster.view, moves, cluster.view.find(moves[0].target), printer)
 
 
 def _show_plan_as_redis_cli(

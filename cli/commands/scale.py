@@ -13,14 +13,13 @@ import signal
 from collections.abc import Iterator, Sequence
 from contextlib import AbstractAsyncContextManager, AbstractContextManager, contextmanager
 from dataclasses import dataclass, replace
-from fractions import Fraction
 from pathlib import Path
 
 import trio
 
 from shoal.cli.commands.add_node import run_add_node
 from shoal.cli.commands.del_node import run_del_node
-from shoal.cli.console.output import Printer, confirm
+from shoal.cli.console.output import Json, Printer, confirm
 from shoal.cli.console.terminal import print_stderr
 from shoal.cli.console.wording import count
 from shoal.cli.errors import CliError
@@ -36,14 +35,18 @@ from shoal.cli.migration.plan_runner import move_slots
 from shoal.cli.migration.preparation import require_movable, resumed_moves
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Credentials
+from shoal.cli.planning.display import report_dry_run, show_plan
+from shoal.cli.planning.proposal import Proposal, no_room, propose
+from shoal.cli.planning.request import for_shares
 from shoal.cli.tasks import POLL_SECONDS
-from shoal.cli.topology.databases import moving_databases
 from shoal.cli.topology.discovery import Cluster, expect_ok, open_cluster
 from shoal.cli.topology.info_fields import needed_replicas
 from shoal.cli.topology.readiness import SERVING_TIMEOUT, read_state
 from shoal.cli.topology.single_shard import check_may_split
-from shoal.cli.topology.slot_plans import plan_rebalance
 from shoal.cli.topology.views import LiveNode, Topology
+from shoal.cluster.plans import Move
+
+_THRESHOLD_PERCENT = 1
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,6 +77,8 @@ async def run_scale(
     *,
     primaries: int | None,
     replicas: int | None,
+    by: str | None,
+    dry_run: bool,
     yes: bool,
     force: bool,
 ) -> None:
@@ -81,7 +86,7 @@ async def run_scale(
     with locked(directory):
         local = require_state(directory)
         _require_scalable(directory, local)
-        scaler = Scaler(directory, credentials, printer, options, force)
+        scaler = Scaler(directory, credentials, printer, options, by, force)
         replicas = local.replicas if replicas is None else replicas
         async with scaler.open() as cluster:
             view = cluster.view
@@ -92,6 +97,9 @@ async def run_scale(
                 f"durable mode needs {count(needed, 'replica')} for each primary; give more --replicas"
             )
         ends_single_shard = wanted > 1 and check_may_split(view, printer)
+        if dry_run:
+            await scaler.preview(wanted, replicas, divides_slots=primaries is not None)
+            return
         if ends_single_shard and not confirm(printer, "Split this shard?", assume_yes=yes):
             printer.document({})
             return
@@ -153,6 +161,7 @@ class Scaler:
     credentials: Credentials
     printer: Printer
     options: MigrateOptions
+    by: str | None
     force: bool
 
     def open(self) -> AbstractAsyncContextManager[Cluster]:
@@ -165,12 +174,30 @@ class Scaler:
         async with when_ready(local, members, self.credentials, self.printer), self.open() as cluster:
             return cluster.view
 
+    async def preview(self, primaries: int, replicas: int, *, divides_slots: bool) -> None:
+        """Show which nodes would come and go, and which slots would move."""
+        async with self.open() as cluster:
+            moves = await self._started_moves(cluster)
+            shards = await self._shards()
+            new = [f"new shard {number}" for number in range(1, primaries - len(shards) + 1)]
+            added = len(new) * (1 + replicas)
+            added += sum(max(replicas - len(shard.replicas), 0) for shard in shards[:primaries])
+            removed = sum(1 + len(shard.replicas) for shard in shards[primaries:])
+            removed += sum(len(shard.replicas[replicas:]) for shard in shards[:primaries])
+            self.printer.line(f"Add {count(added, 'node')}, and remove {removed}.")
+            outcome: dict[str, Json] = {"added_nodes": added, "removed_nodes": removed}
+            if divides_slots:
+                proposal = await self._plan(cluster, shards, primaries, new, moves)
+                moves = proposal.moves
+                outcome |= await show_plan(cluster, proposal, self.printer)
+                measurable = [move for move in moves if move.target not in new]
+                await require_room(cluster, measurable, self.printer, force=self.force)
+            report_dry_run(moves, outcome, self.printer)
+
     async def finish_moves(self) -> None:
         """Check the cluster, and close the slots that an interrupted run left open."""
         async with self.open() as cluster:
-            with self._quietly() as quiet:
-                moves = resumed_moves(await require_movable(cluster, quiet))
-            if moves:
+            if moves := await self._started_moves(cluster):
                 await move_slots(cluster, moves, self.printer, self.options, force=self.force)
 
     async def grow(self, primaries: int, replicas: int) -> None:
@@ -181,21 +208,18 @@ class Scaler:
                 await self._add(shard.primary)
 
     async def divide_slots(self, primaries: int) -> None:
-        """Give equal shares to the first shards, and none to the others."""
+        """Give shares to the first shards, and none to the others."""
         await self.read_when_ready()
         async with self.open() as cluster:
             shards = shards_by_age(cluster.view, require_state(self.directory).ports)
             if len(shards) < primaries:
                 raise CliError("a new primary has become a replica, because cluster-layout needs one")
-            leaving = [shard for shard in shards[primaries:] if shard.primary.entry.ranges]
-            weights = {shard.primary.id: Fraction(1) for shard in shards[:primaries]}
-            weights |= {shard.primary.id: Fraction(0) for shard in leaving}
-            moves = plan_rebalance({each: cluster.view.find(each).slots for each in weights}, weights, 1)
-            if not moves:
+            proposal = await self._plan(cluster, shards, primaries)
+            if not (moves := proposal.moves):
                 return
+            await show_plan(cluster, proposal, self.printer)
             await require_room(cluster, moves, self.printer, force=self.force)
-            for line in moving_databases(cluster.view, moves):
-                self.printer.line(line)
+            leaving = [shard for shard in shards[primaries:] if shard.primary.entry.ranges]
             for node in (node for shard in leaving for node in (shard.primary, *shard.replicas)):
                 # Otherwise they would follow their last slot, and copy its new owner's data for nothing.
                 await cluster.connection(node.id).call(
@@ -228,6 +252,48 @@ class Scaler:
         async with self.open() as cluster:
             links = [cluster.connection(node.id) for node in cluster.view.nodes]
             await let_replicas_vote(self.directory, require_state(self.directory), links)
+
+    async def _started_moves(self, cluster: Cluster) -> list[Move]:
+        with self._quietly() as quiet:
+            return resumed_moves(await require_movable(cluster, quiet))
+
+    async def _plan(
+        self,
+        cluster: Cluster,
+        shards: Sequence[Shard],
+        primaries: int,
+        new: Sequence[str] = (),
+        started: Sequence[Move] = (),
+    ) -> Proposal:
+        """Plan the slots of `shards`, and of `new` ones that do not run yet.
+
+        Slots move only out of the shards that leave, or into those that are added, so a balance among the
+        others survives. If the number of shards stays the same, all are evened out.
+        """
+        former = require_state(self.directory).primaries  # saved at the end, so a second run sees it too
+        staying = [shard.primary for shard in shards[:primaries]]
+        leaving = [shard.primary for shard in shards[primaries:] if shard.primary.entry.ranges]
+        weights = {node.id: int(node in staying) for node in (*staying, *leaving)} | dict.fromkeys(new, 1)
+        has_empty_shard = bool(new) or not all(node.entry.ranges for node in staying)
+        shrinks = not has_empty_shard and (bool(leaving) or primaries < former)
+        grows = not shrinks and (has_empty_shard or primaries > former)
+        old = [node.id for node in staying[:former] if node.entry.ranges]
+        request = for_shares(
+            cluster.view,
+            weights,
+            _THRESHOLD_PERCENT,
+            started=started,
+            only_drain=shrinks,
+            closed=old if grows else (),
+        )
+        proposal = await propose(
+            cluster, request, self.printer, by=self.by, force=self.force, started=started
+        )
+        targets = {move.target for move in proposal.moves}
+        for shard in proposal.plan.full:
+            if not request.slots[shard] and shard not in targets:
+                raise no_room(cluster.view, shard)
+        return proposal
 
     async def _shards(self) -> list[Shard]:
         async with self.open() as cluster:

@@ -28,6 +28,7 @@ from shoal.cli.declarations.shared_options import (
     add_force,
     add_move_options,
     add_option,
+    add_unit_option,
     migrate_options,
 )
 from shoal.cli.errors import CliError
@@ -317,6 +318,8 @@ class Scale(Command):
         add_option(
             parser, "replicas", type=natural, help="replicas of each primary (default: the last value)"
         )
+        add_unit_option(parser, may_drain=True)
+        add_option(parser, "dry-run", action="store_true", help="show the changes without making them")
         add_option(parser, "yes", action="store_true", help="do not ask before splitting a single shard")
         add_force(parser, "move the slots even if their target must evict keys")
         add_move_options(parser)

@@ -23,6 +23,7 @@ from shoal.cli.declarations.shared_options import (
     add_move_options,
     add_option,
     add_seed,
+    add_unit_option,
     migrate_options,
 )
 from shoal.cli.errors import CliError
@@ -125,6 +126,7 @@ class DelNode(Command):
     def add_options(self, parser: ArgumentParser) -> None:
         add_seed(parser, alone=False)
         parser.add_argument("node", metavar="NODE", help="id or address of the node to remove")
+        add_unit_option(parser, may_drain=True)
         add_option(parser, "dry-run", action="store_true", help="show the moves without making them")
         add_option(parser, "yes", action="store_true", help="do not ask before moving slots")
         add_force(parser, "remove it even if no other node has its data, or others must evict keys")

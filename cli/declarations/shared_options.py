@@ -92,6 +92,17 @@ def add_move_options(parser: argparse.ArgumentParser) -> None:
     )
 
 
+def add_unit_option(parser: argparse.ArgumentParser, *, may_drain: bool) -> None:
+    """Add the unit that a plan evens out. That of a command which `may_drain` depends on the cluster."""
+    default = "default: slots, or bytes to drain onto nodes with maxmemory" if may_drain else "default slots"
+    parser.add_argument(
+        "--by",
+        choices=("slots", "keys", "bytes", "load"),
+        default=None if may_drain else "slots",
+        help=f"what to even out; load is CPU time, sampled for 5 s ({default})",
+    )
+
+
 def migrate_options(options: argparse.Namespace) -> MigrateOptions:
     """Read the options of `add_transfer_options` or `add_move_options`."""
     from shoal.cli.migration.key_mover import MigrateOptions

@@ -14,6 +14,7 @@ from shoal.cli.declarations.shared_options import (
     add_option,
     add_seed,
     add_transfer_options,
+    add_unit_option,
     migrate_options,
 )
 
@@ -26,6 +27,7 @@ class Reshard(Command):
     summary = "move slots with their keys to one node"
     examples = (
         "  shoal reshard --ranges 0-99,200 --to 7002\n"
+        "  shoal reshard --slot-of user:42 --to 7002\n"
         "  shoal reshard --databases 1 --to 7002\n"
         "  shoal reshard 10.0.0.1:7000 --slots 1000 --from all --to 10.0.0.3:7000 --yes\n"
         "After an interruption, the same command moves the rest."
@@ -38,6 +40,10 @@ class Reshard(Command):
         amount = parser.add_mutually_exclusive_group()
         amount.add_argument("--slots", "--cluster-slots", type=slot_amount, help="how many slots to move")
         amount.add_argument("--ranges", type=ranges, default=(), help="which slots to move, such as 0-99,200")
+        amount.add_argument(
+            "--slot-of", dest="keys", action="append", default=[], metavar="KEY",
+            help="move the slot of this key; may be repeated",
+        )  # fmt: skip
         amount.add_argument(
             "--databases", type=ranges, default=(), help="which whole databases to move, such as 1,4-6"
         )
@@ -65,12 +71,13 @@ class Reshard(Command):
 
 class Rebalance(Command):
     name = "rebalance"
-    summary = "give every primary its share of the slots"
+    summary = "give every primary its share of the slots, data or load"
     examples = (
-        "  shoal rebalance 127.0.0.1:7000 --simulate\n"
+        "  shoal rebalance 127.0.0.1:7000 --dry-run\n"
+        "  shoal rebalance 127.0.0.1:7000 --by load\n"
         "  shoal rebalance 127.0.0.1:7000 --use-empty-primaries\n"
         "  shoal rebalance 127.0.0.1:7000 --weight 127.0.0.1:7001=2 127.0.0.1:7002=0\n"
-        "It moves the slots without asking. To see the plan first, use --simulate."
+        "It moves the slots without asking. To see the plan first, use --dry-run."
     )
 
     def add_options(self, parser: ArgumentParser) -> None:
@@ -96,14 +103,9 @@ class Rebalance(Command):
             parser, "threshold", type=percentage, default=2.0, metavar="PERCENT",
             help="do nothing while every node is this close to its share (default 2)",
         )  # fmt: skip
-        parser.add_argument(
-            "--by",
-            choices=("slots", "keys", "bytes"),
-            default="slots",
-            help="what to even out (default slots)",
-        )
+        add_unit_option(parser, may_drain=False)
         add_option(
-            parser, "simulate", "dry-run", action="store_true", help="show the moves without making them"
+            parser, "dry-run", "simulate", action="store_true", help="show the moves without making them"
         )
         add_option(parser, "yes", action="store_true", help="do not ask before splitting a single shard")
         add_force(parser, "move the slots even if their target must evict keys")

@@ -19,9 +19,11 @@ from shoal.cli.migration.key_mover import MigrateOptions
 from shoal.cli.migration.plan_runner import move_slots
 from shoal.cli.network.addresses import LOCAL_HOST, Address
 from shoal.cli.network.client import Credentials, open_links
+from shoal.cli.planning.planner import plan_slots
+from shoal.cli.planning.request import for_slots
 from shoal.cli.topology.creation import form_cluster
 from shoal.cli.topology.discovery import open_cluster
-from shoal.cli.topology.slot_plans import plan_cluster, plan_named_slots
+from shoal.cli.topology.slot_plans import plan_cluster
 from shoal.support.own_connections import declare_own
 
 
@@ -35,7 +37,7 @@ async def _form(login: Credentials, ports: Sequence[int], replicas: int, data_no
 async def _move_slots(login: Credentials, port: int, target_id: str, slots: Sequence[int]) -> None:
     async with open_cluster(Address(LOCAL_HOST, port), login) as cluster:
         owned = {node.id: node.slots for node in cluster.view.primaries}
-        moves = plan_named_slots(owned, cluster.view.find_primary(target_id).id, slots)
+        moves = plan_slots(for_slots(owned, cluster.view.find_primary(target_id).id, slots)).moves
         printer = Printer(as_json=True, out=StringIO())
         if moves:
             await move_slots(cluster, moves, printer, MigrateOptions(), force=True)

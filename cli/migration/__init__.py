@@ -2,8 +2,7 @@
 
 - slot_mover.py: the five steps of a move. Start here.
 - atomic_mover.py: the faster way, for nodes that can move slots by themselves.
-- preparation.py, plan_display.py, plan_runner.py: checking the cluster, showing a plan, and running it across
-  failovers.
+- preparation.py, plan_runner.py: checking the cluster, and running a plan across failovers.
 - key_mover.py, batches.py: MIGRATE in batches of adaptive size.
 - value_comparison.py, conflicts.py: keys that exist on both nodes.
 - hidden_keys.py: the keys that Redis does not list outside its own slots.

@@ -85,8 +85,7 @@ async def _find_shortages(cluster: Cluster, moves: Sequence[Move]) -> list[str]:
         if not (arriving and may_overflow):
             continue
         added = await _size_of(cluster, arriving)
-        kept = memory.used - await _size_of(cluster, [move for move in moves if move.source == target])
-        if added and kept + added > memory.limit:
+        if added and memory.used + added > memory.limit:  # slots may arrive before others have left
             address = cluster.view.find(target).address
             shortages.append(f"The slots will not fit on {address}: {_explain(memory, added)}")
     return shortages

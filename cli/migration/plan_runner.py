@@ -33,11 +33,6 @@ _TAKEOVER_POLL = 0.2
 _MAX_ATTEMPTS = 5
 
 
-def report_dry_run(moves: Sequence[Move], printer: Printer) -> None:
-    printer.line("Simulated only: nothing was moved.")
-    printer.document({"moved_slots": 0, "moved_keys": 0, "moves": describe_moves(moves)})
-
-
 @trio.lowlevel.enable_ki_protection  # Ctrl-C takes effect at an await, so no call is left half done
 async def move_slots(
     cluster: Cluster, moves: Sequence[Move], printer: Printer, options: MigrateOptions, *, force: bool = False

@@ -53,10 +53,10 @@ def moving_databases(view: Topology, moves: Iterable[Move]) -> Iterator[str]:
     """A sentence for each database with keys that these moves take along."""
     for move in moves:
         source = view.find(move.source)
-        target = view.find(move.target)
+        target = view.address_of(move.target)
         for number, slot in databases_in_slots(view, move.slots).items():
             if keys := source.other_databases.get(number):
-                yield f"Database {number} ({count(keys, 'key')}) moves with slot {slot} to {target.address}."
+                yield f"Database {number} ({count(keys, 'key')}) moves with slot {slot} to {target}."
 
 
 def home_slot_ranges(view: Topology, numbers: Iterable[int]) -> list[SlotRange]:

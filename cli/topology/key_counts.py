@@ -56,7 +56,7 @@ async def bytes_to_move(cluster: Cluster, node_id: str, slots: Sequence[int]) ->
     """
     node = cluster.view.find(node_id)
     link = cluster.connection(node_id)
-    if (reported := await _reported_bytes(link, slots)) is not None:
+    if (reported := await read_slot_statistic(link, slots, b"memory-bytes")) is not None:
         return reported
     whole = keys_by_home_slot(node)
     if whole.keys().isdisjoint(slots):
@@ -67,9 +67,9 @@ async def bytes_to_move(cluster: Cluster, node_id: str, slots: Sequence[int]) ->
     return [sizes[slot] + rest * whole[slot] // max(whole.total(), 1) for slot in slots]
 
 
-async def _reported_bytes(node: Client, slots: Sequence[int]) -> list[int] | None:
-    """Read each slot's memory from CLUSTER SLOT-STATS, or return None if the node does not report it."""
-    sizes: dict[int, int] = {}
+async def read_slot_statistic(node: Client, slots: Sequence[int], metric: bytes) -> list[int] | None:
+    """Read a metric of CLUSTER SLOT-STATS for each slot, or return None if the node does not report it."""
+    values: dict[int, int] = {}
     for start in range(0, len(slots), _COUNT_AT_ONCE):
         ranges = slot_ranges(sorted(slots[start : start + _COUNT_AT_ONCE]))
         for reply in await node.call_many(
@@ -79,12 +79,12 @@ async def _reported_bytes(node: Client, slots: Sequence[int]) -> list[int] | Non
                 return None
             for entry in reply:
                 match entry:
-                    case [int(slot), list(fields)] if b"memory-bytes" in fields[:-1]:
-                        size = fields[fields.index(b"memory-bytes") + 1]
-                        sizes[slot] = expect_integer(size, "measuring a slot")
+                    case [int(slot), list(fields)] if metric in fields[:-1]:
+                        value = expect_integer(fields[fields.index(metric) + 1], "measuring a slot")
+                        values[slot] = max(value, 0)
                     case _:
                         return None
-    return [sizes.get(slot, 0) for slot in slots]
+    return [values.get(slot, 0) for slot in slots]
 
 
 async def _sampled_bytes(node: Client, slots: Sequence[int]) -> list[int]:

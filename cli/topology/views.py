@@ -407,6 +407,10 @@ class Topology:
     def replicas_of(self, primary_id: str) -> list[LiveNode]:
         return [node for node in self.replicas if node.entry.primary_id == primary_id]
 
+    def address_of(self, node_id: str) -> str:
+        """A node's address. One that is only planned has none, and goes by the name that serves as its ID."""
+        return next((str(node.address) for node in self.nodes if node.id == node_id), node_id)
+
     def with_names(self, text: str) -> str:
         """Add the internal host name to each node's address, as in `127.0.0.1:7002 (node-2)`.
 

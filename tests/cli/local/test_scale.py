@@ -149,6 +149,20 @@ def test_slots_do_not_move_to_a_cache_that_would_evict_for_them(local):
     assert [ask(local.address(index), "DBSIZE") for index in (0, 1)] == [1, 1]
 
 
+def test_the_other_shards_keep_their_balance_and_a_dry_run_changes_nothing(local):
+    def preview(primaries: int) -> tuple[int, int, list[int]]:
+        report = local.run("scale", "--primaries", primaries, "--dry-run", "--json").document
+        slots = [shard["after"]["slots"] for shard in report["shards"]]
+        return report["added_nodes"], report["removed_nodes"], slots
+
+    local.succeeds("up", "--detach", "--primaries", 3, "--replicas", 0)
+    assert shoal("reshard", local.port, "--ranges", "1000-9922", "--to", local.port + 2, "--yes").status == 0
+    assert preview(4) == (1, 0, [1000, 1000, 7192, 7192])
+    assert preview(2) == (0, 1, [8192, 8192, 0])
+    assert sorted(preview(3)[2]) == [5461, 5461, 5462]
+    assert len(require_state(local.directory).ports) == 3
+
+
 def test_a_node_that_could_not_be_added_is_no_member(local):
     local.succeeds("up", *ALONE)
     settings = local.home / "server.conf"

@@ -64,10 +64,12 @@ def test_create_rebalance_and_del_node_name_nodes_by_address(nodes):
         third,
     ]
 
+    assert [first, "5461", "->", "8192"] in [line.split() for line in rebalanced.lines]
+
     removed = on_terminal(shoal_command("del-node", first, node_id(third)), {"[y/N]": "y"})
     assert removed.lines[-1] == f"[OK] Removed node {third}."
     for screen in (created, rebalanced, removed):
-        assert screen.status == 0 and screen.rows <= 8, screen
+        assert screen.status == 0 and screen.rows <= 12, screen
         assert not NODE_ID.search("\n".join(screen.lines)), screen
 
 

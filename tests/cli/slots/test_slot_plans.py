@@ -1,4 +1,4 @@
-"""Slot plans never lose or duplicate a slot, and spread each shard across hosts."""
+"""The plan of a new cluster covers all slots, and spreads each shard across hosts."""
 
 from __future__ import annotations
 
@@ -11,15 +11,8 @@ from hypothesis import strategies as st
 
 from shoal.cli.errors import CliError
 from shoal.cli.network.addresses import Address
-from shoal.cli.topology.slot_plans import (
-    Shard,
-    plan_cluster,
-    plan_named_slots,
-    plan_rebalance,
-    plan_reshard,
-    weights_of,
-)
-from shoal.cluster.plans import Move, apportion, even_ranges
+from shoal.cli.topology.slot_plans import Shard, plan_cluster
+from shoal.cluster.plans import apportion, even_ranges
 from shoal.cluster.slots import SLOT_COUNT
 
 addresses = st.lists(
@@ -28,27 +21,6 @@ addresses = st.lists(
     max_size=16,
     unique=True,
 )
-
-
-@st.composite
-def owners(draw: st.DrawFn) -> dict[str, list[int]]:
-    """All slots dealt out to a few nodes, some of which may have none."""
-    names = [f"node{number}" for number in range(draw(st.integers(1, 6)))]
-    edges = sorted(
-        draw(st.lists(st.integers(0, SLOT_COUNT), min_size=len(names) - 1, max_size=len(names) - 1))
-    )
-    bounds = [0, *edges, SLOT_COUNT]
-    return {name: list(range(bounds[i], bounds[i + 1])) for i, name in enumerate(names)}
-
-
-def after(slots: dict[str, list[int]], moves: list[Move]) -> dict[str, set[int]]:
-    result = {name: set(own) for name, own in slots.items()}
-    for move in moves:
-        assert result[move.source] >= set(move.slots), "a move takes only what its source has"
-        result[move.source] -= set(move.slots)
-        result[move.target] |= set(move.slots)
-    assert sum(map(len, result.values())) == sum(map(len, slots.values()))
-    return result
 
 
 @given(addresses, st.integers(0, 3))
@@ -102,72 +74,9 @@ def test_three_primaries_get_the_ranges_redis_gives_them() -> None:
 
 
 @pytest.mark.slow
-@given(st.integers(0, 20000), st.lists(st.fractions(0, 100), min_size=1, max_size=8))
+@given(st.integers(0, 20000), st.lists(st.fractions(0, 100), min_size=1, max_size=8).filter(any))
 def test_shares_add_up_and_are_less_than_one_from_exact(total: int, weights: list[Fraction]) -> None:
-    if not any(weights):
-        with pytest.raises(CliError, match="all weights are zero"):
-            weights_of(["node"], {"node": Fraction(0)})
-        return
     shares = apportion(total, weights)
     assert sum(shares) == total
     for share, weight in zip(shares, weights, strict=True):
         assert abs(share - Fraction(total) * weight / sum(weights)) < 1
-
-
-@pytest.mark.slow
-@given(owners(), st.integers(0, SLOT_COUNT))
-def test_a_reshard_moves_exactly_what_was_asked_in_proportion(
-    slots: dict[str, list[int]], count: int
-) -> None:
-    givers = {name: own for name, own in slots.items() if name != "node0"}
-    available = sum(map(len, givers.values()))
-    if count > available:
-        with pytest.raises(CliError, match="ask for less"):
-            plan_reshard(givers, "node0", count)
-        return
-    moves = plan_reshard(givers, "node0", count)
-    assert len(after(slots, moves)["node0"]) == len(slots["node0"]) + count
-    for move in moves:
-        assert abs(len(move.slots) - count * len(givers[move.source]) / available) < 1
-
-
-@pytest.mark.slow
-@given(owners(), st.sets(st.integers(0, SLOT_COUNT - 1), max_size=50))
-def test_named_slots_end_at_the_target_and_naming_them_again_moves_nothing(
-    slots: dict[str, list[int]], wanted: set[int]
-) -> None:
-    moves = plan_named_slots(slots, "node0", sorted(wanted))
-    moved = {name: sorted(own) for name, own in after(slots, moves).items()}
-    assert set(moved["node0"]) == set(slots["node0"]) | wanted
-    assert plan_named_slots(moved, "node0", sorted(wanted)) == []
-
-
-def test_a_named_slot_without_owner_is_an_error() -> None:
-    with pytest.raises(CliError, match="slot 7 has no owner"):
-        plan_named_slots({"a": [1], "b": [2]}, "a", [2, 7])
-
-
-@pytest.mark.slow
-@given(owners(), st.data())
-def test_a_rebalance_is_fair_minimal_and_idempotent(slots: dict[str, list[int]], data: st.DataObject) -> None:
-    weights = {name: data.draw(st.fractions(0, 10), label=name) for name in slots}
-    if not any(weights.values()):
-        return
-    moves = plan_rebalance(slots, weights, 0.0)
-    result = after(slots, moves)
-    total = sum(weights.values())
-    takers = {move.target for move in moves}
-    givers = {move.source for move in moves}
-    for name, own in result.items():
-        share = int(SLOT_COUNT * weights[name] / total)
-        assert name not in givers or len(own) == share, "a source keeps its share rounded down"
-        assert abs(len(own) - share) < len(slots)
-    assert not takers & givers, "nobody both gives and takes"
-    assert plan_rebalance({name: sorted(own) for name, own in result.items()}, weights, 0.0) == []
-
-
-def test_within_the_threshold_nothing_moves() -> None:
-    slots = {"a": list(range(8200)), "b": list(range(8200, SLOT_COUNT))}
-    weights = {"a": Fraction(1), "b": Fraction(1)}
-    assert plan_rebalance(slots, weights, 2.0) == []
-    assert [len(move.slots) for move in plan_rebalance(slots, weights, 0.05)] == [8]

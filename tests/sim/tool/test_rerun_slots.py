@@ -86,6 +86,12 @@ def test_a_rebalance_converges_although_a_weighted_node_has_become_a_replica(pro
     assert slot_counts(check_converges(lambda: drain_first(*protocol))) == [0, 8192, 8192]
 
 
+def test_all_weights_cannot_be_zero():
+    cluster = Cluster(0, (0,))
+    with pytest.raises(CliError, match="all weights are zero"):
+        Invocation(cluster, "rebalance", ["--weight", f"{cluster.nodes[0].id}=0"]).run()
+
+
 def test_weight_zero_warns_and_the_advised_way_back_works():
     command = drain_first()
     cluster = command.cluster
