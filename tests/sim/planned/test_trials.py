@@ -31,10 +31,31 @@ def test_planned_operations_lose_nothing_on_slow_machines():
     StalledTrial(21).run()
 
 
+class InterruptedRemoval(Trial):
+    """A primary is removed while its replica is stopped, and the operator never sees the tool's end."""
+
+    def _run_episodes(self):
+        cluster = self.cluster
+        primaries = sorted(cluster.primaries, key=lambda node: node.view.myself.slot_count)
+        primary = next(node for node in primaries if cluster.replicas_of(node))
+        other = next(node for node in reversed(primaries) if node is not primary)
+        self.stranded = cluster.replicas_of(primary)[0]
+        for node in (primary, *cluster.replicas_of(primary)):
+            self._terminal.scripts.send(node, "CONFIG", "SET", "cluster-allow-replica-migration", "no")
+        yield 1000
+        self._operator.stop_replica([self.stranded])
+        yield 3 * cluster.options.node_timeout_ms
+        cluster.leaving[primary] = primary.id
+        self._terminal.shoal(other, "del-node", primary.id, "--yes")
+        while self._terminal.is_busy:
+            yield 1000
+        yield from self._end()
+
+
 def test_the_operator_moves_the_stopped_replica_of_a_primary_that_an_interrupted_removal_has_reset():
-    trial = StalledTrial(873406204)
+    trial = InterruptedRemoval(873406204)
     trial.run()
-    assert any("10.0.1.1: CLUSTER REPLICATE" in line for line in trial.cluster.log)
+    assert any(f"{trial.stranded}: CLUSTER REPLICATE" in line for line in trial.cluster.log)
 
 
 def test_the_operator_does_not_finish_while_a_durable_shard_has_no_replica():
