@@ -379,9 +379,9 @@ class GateChecks:
         deadline_ms = (since_ms or session.steady_ms) + self._context.config.cluster_node_timeout
         if session.steady_ms >= deadline_ms:
             raise _give_up(session)
-        self._blocked.block(
-            session, Blocked(BlockReason.PAUSE, deadline_ms, argv, partial(_give_up, session))
-        )
+        # A retry meets the shared deadline by itself. Without `on_timeout`, a proxy's link is not held up.
+        on_timeout = None if self._gates.cluster_ok else partial(_give_up, session)
+        self._blocked.block(session, Blocked(BlockReason.PAUSE, deadline_ms, argv, on_timeout))
         return True
 
     def hold_leaving(self, session: Session, entry: CommandEntry, argv: Arguments, flags: int) -> bool:
