@@ -53,7 +53,7 @@ def _has_address_of(replica: Replica, node: Node) -> bool:
 class PsyncServer:
     """Manages replicas from their first REPLCONF until they disconnect.
 
-    `may_lack_writes` says whether this node has only the files that a crash has left.
+    `may_lack_writes` says whether this node has only the snapshot that a crash has left.
     """
 
     def __init__(

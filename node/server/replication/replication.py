@@ -129,8 +129,6 @@ class Replication:
         """The offset from which this node resumed, if its snapshot had one."""
         self.is_restart_clean = False
         """Whether the loaded files are those of the clean stop that nodes.conf records."""
-        self._has_crashed = False
-        """Whether nodes.conf records no clean stop at all."""
         self.on_acknowledged: Callable[[], None] = lambda: None
 
     def advance(self) -> None:
@@ -161,15 +159,15 @@ class Replication:
         return not self.stamps.may_yield if durable is None else durable.leading is not None
 
     def may_lack_writes(self) -> bool:
-        """Whether this node has only the keys that a crash has left in its files, and has not served them.
+        """Whether this node has only the keys of its last snapshot before a crash, and has not served them.
 
-        A placed snapshot is meant to replace the shard's data, and so are files that were changed after a
-        clean stop. Durable mode goes by its terms.
+        An AOF outlasts a crash. If it is behind, an operator has probably restored it or cut a mistake from
+        it. Such a file, like a placed snapshot, is meant to replace the shard's data.
         """
         context = self._context
-        if context.has_served or context.gates.is_durable or self.last_copy.has_placed_data:
+        if context.config.appendonly or context.gates.is_durable or self.last_copy.has_placed_data:
             return False
-        return self._has_crashed and bool(len(context.keyspace))
+        return not (self.is_restart_clean or context.has_served) and bool(len(context.keyspace))
 
     def due_ms(self) -> int:
         """NOW while a full sync or a catch-up is running, so that `advance` is called in every turn."""
@@ -288,7 +286,6 @@ class Replication:
         An AOF has no position. The record stands in for it, so that offsets never decrease in planned
         operations (see `shoal.cluster.health.clean_stops`). The ID is new, so a full sync follows.
         """
-        self._has_crashed = stop is None
         self.is_restart_clean = stop is not None and self._matches(stop)
         if stop is None or not self.is_restart_clean:
             self.provenance.begin_if_empty()

@@ -135,10 +135,11 @@ def test_the_folder_of_a_clean_stop_replaces_the_data_of_the_replica():
     assert served_value(cluster) == "saved"
 
 
-def test_an_aof_from_which_an_operator_has_cut_a_flush_replaces_the_data_of_the_replica():
+@pytest.mark.parametrize("end", [shut_down, lambda cluster, node: node.kill()], ids=["stop", "kill"])
+def test_an_aof_from_which_an_operator_has_cut_a_flush_replaces_the_data_of_the_replica(end):
     cluster, primary, _ = start(files={"appendonly": True})
     cluster.ask_all(primary, [("FLUSHALL",), ("WAIT", 1, 0)])
-    shut_down(cluster, primary)
+    end(cluster, primary)
     (aof,) = (file for name, file in primary.storage.files.items() if name.endswith(".incr.aof"))
     del aof.data[aof.data.index(b"*1\r\n$8\r\nFLUSHALL") :]
     primary.start()
