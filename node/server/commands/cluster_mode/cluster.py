@@ -64,7 +64,7 @@ def cluster_info_text(server: Server, cluster: ClusterMode) -> bytes:
         cluster.view,
         link_buffer_limit_exceeded=cluster.link_buffer_limit_exceeded,
         voters=cluster.machine.reports_voters,
-        holds_writes=bool(cluster.machine.awaited_voters),
+        holds_writes=bool(cluster.machine.awaited_voters) or server.gates.confirmations_stalled,
     )
     text += _valkey_info(cluster)
     assert server.slot_migrations is not None
