@@ -344,7 +344,6 @@ def replication_link_that_stalls():
     cut_replication(cluster, node, replica)
     send(cluster, node, ("SET", KEY, "last"))
     yield cluster, node
-    assert "cluster_state:fail" in cluster.ask(node, "CLUSTER", "INFO")
     cluster.network.heal()
 
 

@@ -301,3 +301,14 @@ def test_blocked_pops_keep_their_order_and_their_deadline_across_an_outage():
     assert (first.replies, second.replies) == ([[EMPTY, "job"]], [])
     cluster.run(300)
     assert second.replies == [None]
+
+
+def test_a_primary_reports_the_state_fail_while_its_writes_wait_for_a_stalled_replica():
+    cluster, primary, replica = durable_cluster(1, cluster_node_timeout=10_000, appendonly=True)
+    replica.pause()
+    cluster.connect(primary).send(("SET", KEY, "waits"))
+    cluster.run(2000)
+    assert "cluster_state:fail" in cluster.ask(primary, "CLUSTER", "INFO")
+    replica.resume()
+    cluster.run(500)
+    assert "cluster_state:ok" in cluster.ask(primary, "CLUSTER", "INFO")
