@@ -173,6 +173,7 @@ class ShutdownSequence:
     def stop(self) -> None:
         """Stop the node. Only this records a clean stop, so a cancelled drain leaves no such record."""
         self._has_stopped = True
+        self.snapshots.discard_if_incidental()
         if self.server.durable is not None:
             self.server.durable.stop()  # a restart checks its files against the position in nodes.conf
         elif self.server.cluster is not None:

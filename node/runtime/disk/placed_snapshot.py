@@ -12,7 +12,8 @@ The rule:
 
 The signature also shows whether the node's own file is *incidental*: saved for a full sync or a failover, by
 a node without persistence. Such data may be of any age, and Redis serves it only on a primary. So a replica
-deletes that file at its start. Otherwise its empty primary would yield to it.
+deletes that file at its start. Otherwise its empty primary would yield to it. A primary keeps it only
+through a crash.
 """
 
 from __future__ import annotations

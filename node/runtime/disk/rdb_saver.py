@@ -189,6 +189,17 @@ class RdbSaver:
         self.server.arbiter.end(*SAVES)
         self._running = None
 
+    def discard_if_incidental(self) -> None:
+        """At a clean stop of a cluster node, delete a file that nobody has asked for, unless it is current.
+
+        A cache would otherwise start with values of any age (see placed_snapshot.py).
+        """
+        server = self.server
+        has_persistence = server.config.save or server.config.appendonly
+        is_stale = server.rdb.is_incidental and not (has_persistence or server.rdb.has_current_snapshot)
+        if is_stale and server.cluster is not None and self._running is None:
+            self.disk.discard(self._startup_path)
+
     def replace(self, *, is_flushed: bool = True) -> bool:
         """After FLUSHALL, make sure that no snapshot brings the old keys back. Returns False on failure.
 

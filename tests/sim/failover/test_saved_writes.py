@@ -247,14 +247,22 @@ def test_a_snapshot_that_a_client_has_asked_for_stays_on_a_replica_without_persi
 
 
 def test_a_primary_that_has_only_the_file_of_a_full_sync_yields_to_its_replica():
-    cluster, former, primary = cache_after_a_full_sync()
+    cluster, former, primary = cache_after_a_full_sync(cluster_fast_failover="no")
     cluster.ask(primary, "CLUSTER", "FAILOVER")
     cluster.run(1000)
     write(cluster, primary, "new")
-    shut_down(cluster, primary)
+    primary.kill()
     assert value_after_start(cluster, primary) == "new"
     cluster.run(500)
     assert former.view.nodes[primary.id].is_volatile
+
+
+def test_a_cache_does_not_come_back_from_a_clean_stop_with_the_last_full_sync_of_its_primary():
+    cluster, former, primary = cache_after_a_full_sync()
+    cluster.ask(primary, "CLUSTER", "FAILOVER")
+    cluster.run(1000)
+    shut_down(cluster, former, primary)
+    assert value_after_start(cluster, primary, former) is None
 
 
 def test_a_handover_in_a_cache_writes_no_file():
