@@ -223,6 +223,8 @@ def current_wait(context: FailoverContext) -> Wait:
         if any(_is_in_contact(context, node) for node in holders):
             return Wait(WaitsFor.TAKEOVER)
         until_ms = max(context.feigned_failure.since_ms, _last_heard_ms(holders)) + _grace_ms(context)
+        if _may_serve_old_data(context):
+            until_ms = context.feigned_failure.since_ms + context.settings.node_timeout_ms
     elif context.emptied_start_ms is not None and _awaits_psync(context) and _is_in_doubt(context):
         until_ms = context.emptied_start_ms + _grace_ms(context)
     else:

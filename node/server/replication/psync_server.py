@@ -177,7 +177,7 @@ class PsyncServer:
         if cluster is not None and (
             cluster.view.refuses_psync or self._predates(replica, cluster.view.myself)
         ):
-            raise CommandError("NOMASTERLINK Can't SYNC while I hold no data and a replica may take over")
+            raise CommandError("NOMASTERLINK Can't SYNC while a replica with more data may take over")
         if cluster is not None and cluster.durable_state is not None:
             self._check_term(replica, cluster.durable_state.leading)
         if expected and replica.cluster_databases < (databases := self._context.config.cluster_databases):
