@@ -27,7 +27,7 @@ class Reshard(Command):
     summary = "move slots with their keys to one node"
     examples = (
         "  shoal reshard --ranges 0-99,200 --to 7002\n"
-        "  shoal reshard --slot-of user:42 --to 7002\n"
+        "  shoal reshard --with-key user:42 --to 7002\n"
         "  shoal reshard --databases 1 --to 7002\n"
         "  shoal reshard 10.0.0.1:7000 --slots 1000 --from all --to 10.0.0.3:7000 --yes\n"
         "After an interruption, the same command moves the rest."
@@ -41,7 +41,7 @@ class Reshard(Command):
         amount.add_argument("--slots", "--cluster-slots", type=slot_amount, help="how many slots to move")
         amount.add_argument("--ranges", type=ranges, default=(), help="which slots to move, such as 0-99,200")
         amount.add_argument(
-            "--slot-of", dest="keys", action="append", default=[], metavar="KEY",
+            "--with-key", dest="keys", action="append", default=[], metavar="KEY",
             help="move the slot of this key; may be repeated",
         )  # fmt: skip
         amount.add_argument(

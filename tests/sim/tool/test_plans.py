@@ -81,7 +81,7 @@ def test_load_needs_statistics_and_traffic():
 
 def test_reshard_moves_the_slots_of_keys():
     cluster = Cluster(0)
-    keys = ("--slot-of", "greeting", "--slot-of", "{greeting}:2", "--slot-of", tag_of(6000))
+    keys = ("--with-key", "greeting", "--with-key", "{greeting}:2", "--with-key", tag_of(6000))
     status, report = run_tool(cluster, "reshard", *keys, "--to", cluster.nodes[0].id, "--yes")
     assert (status, report["moved_slots"]) == (0, 2)
     assert cluster.owner_of(12714) is cluster.owner_of(6000) is cluster.nodes[0]
