@@ -12,8 +12,8 @@ The rule:
   itself, which needs no majority. It first waits for all replicas to report, so that the best one wins.
 - A replica whose primary has sent that FAIL runs for election however old its data is.
 - With old data, the feigning begins when a replica's PSYNC shows that it is ahead, and the primary names its
-  successor. After a crash without an AOF, the ancestry shows that. With a layout, so does a later stamp, whatever
-  the files are (see `stamps.py` in the server).
+  successor. After a crash without an AOF, the ancestry shows that. With a layout, so does a later stamp,
+  whatever the files are (see `stamps.py` in the server).
 - The feigning ends when every replica has reported that it has nothing to save.
 - A primary that was empty at its clean stop has lost nothing. It feigns failure only if its whole folder is
   old, which a later shard record shows, or the greater offset of a replica that keeps no records.

@@ -22,7 +22,12 @@ def test_shoal_does_no_worse_than_its_twin(seed):
     ("text", "lost", "timeline"),
     [
         # An empty primary keeps its role, and wipes its replica.
-        ("no-files, sync delay 0; m1=a1 m2=a2; 1.0 kill m1 for 0.3", 5, ["a1", "down", "a1"]),
+        pytest.param(
+            "no-files, sync delay 0; m1=a1 m2=a2; 1.0 kill m1 for 0.3",
+            5,
+            ["a1", "down", "a1"],
+            marks=pytest.mark.smoke,
+        ),
         # A restarted replica is not elected, although it has every write.
         (
             "snapshots, sync delay 0; m1=a1 m2=a2 m3=b1 m4=c1; 1.0 stop m1 for 6.0; 1.5 stop m2 for 0.5",
