@@ -14,8 +14,10 @@ from shoal.cluster.failover import election, empty_restart, resignation, saved_w
 from shoal.cluster.health import clean_stops, cluster_state, copy_status, data_age, leader, records
 from shoal.cluster.membership import failure_detection
 from shoal.cluster.slot_owners import old_files
+from shoal.node.runtime.disk import placed_snapshot
 from shoal.node.runtime.disk.aof_appender import CannotPersist
 from shoal.node.runtime.disk.nodes_file_saves import NodesFileSaves
+from shoal.node.runtime.disk.rdb_saver import RdbSaver
 from shoal.node.server.replication.replication import Replication
 
 DIRECTIVES = {"cluster_fast_failover": "no", "replica_kept_copies": 0}
@@ -69,6 +71,9 @@ _PATCHES = [
     (election, "_have_voters_changed", _never),
     (voting, "_correct_epoch", _nothing),
     (saved_writes, "must_save_as_successor", _never),
+    # A node loads whatever snapshot it finds, even that of its last full sync.
+    (placed_snapshot, "protect", _nothing),
+    (RdbSaver, "discard_if_incidental", _nothing),
     # A node cannot go on without nodes.conf.
     (NodesFileSaves, "_failed", _exit),
 ]
