@@ -60,7 +60,7 @@ class RdbState:
     is_older_than_load: bool = False
     """Whether the dataset was loaded from the AOF after the last save. That load counts as no change."""
     is_incidental: bool = False
-    """Whether the newest snapshot is one that neither a client nor a `save` rule has asked for."""
+    """Whether the newest snapshot and all that it has replaced were saved only for replication."""
     is_next_incidental: bool = False
     """The same for the scheduled save."""
 
@@ -126,7 +126,8 @@ def save_soon(context: ServerContext, rdb: RdbState) -> None:
     if not saves_for_replication(context):
         return
     if not context.arbiter.is_scheduled(DatasetJob.SCHEDULED_SAVE):
-        rdb.is_next_incidental = not context.config.save
+        replaces_wanted_file = bool(rdb.keys_loaded or rdb.saves) and not rdb.is_incidental
+        rdb.is_next_incidental = not (context.config.save or replaces_wanted_file)
     context.arbiter.schedule(DatasetJob.SCHEDULED_SAVE)
     # After a failure, the tick paces the attempts.
     may_save = context.gates.last_save_ok and not context.disk_watch.is_hung
