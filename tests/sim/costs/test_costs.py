@@ -9,6 +9,7 @@ import pytest
 from shoal.cluster.health import records
 from shoal.cluster.state.positions import Order
 from shoal.node.replication.history import History
+from shoal.node.server.replication.replication import Replication
 from tests.sim.__main__ import summarize
 from tests.sim.costs.full_syncs import OTHER, OWN_ID
 from tests.sim.costs.meter import FULL_SYNCS, WAITS, Cost
@@ -83,6 +84,7 @@ def test_a_wait_for_a_successor_that_has_taken_no_write_is_needless(monkeypatch)
 
 def test_a_full_sync_for_an_unused_replication_id_is_needless(monkeypatch):
     monkeypatch.setattr(History, "is_idle_since_fork", lambda history: False)
+    monkeypatch.setattr(Replication, "return_to_snapshot", lambda replication: False)
     cluster, primary, _ = start(SNAPSHOTS, cluster_fast_failover="yes")
     cluster.stop([primary], gap_ms=200)
     cluster.settle()
