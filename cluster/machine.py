@@ -319,6 +319,11 @@ class ClusterMachine:
         """The silent nodes for which this one waits, because they may have replaced its shard's primary."""
         return leader.possible_winners(self._context)
 
+    @property
+    def needs_replica_at_once(self) -> bool:
+        """Whether a failover that Redis would not have made has left this primary with the only copy."""
+        return self._context.has_won_early and self._context.awaits_first_replica
+
     def is_snapshot_known(self, taken_ms: int, now_ms: int) -> bool:
         """Whether a fast failover would keep the writes of the snapshot that was taken at this time."""
         return saved_writes.is_snapshot_known(self._context, taken_ms, now_ms)

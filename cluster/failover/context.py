@@ -86,6 +86,8 @@ class FailoverContext(SlotContext):
         """Whether this primary is cut off, and no replica has a replication link to it."""
         self.awaits_first_replica = False
         """Whether this node was a replica, and has not had an in-sync replica of its own since."""
+        self.has_won_early = False
+        """Whether this node last replaced a primary that Redis would have let restart in its role."""
         self.announced_offset = 0
         """The greatest offset that our primary has announced since our link to it last came up."""
         self.primary_link_lost_offset = 0

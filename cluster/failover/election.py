@@ -478,6 +478,7 @@ def replace_primary(context: FailoverContext, primary: Node, *, may_undo: bool =
     """
     assert primary is context.myself.primary, "a replica replaces only its own primary"
     context.election = Election()
+    context.has_won_early = primary.failure.is_in_restart_grace or primary.failure.is_self_declared
     outsiders = frozenset(
         node
         for node in context.view.others()

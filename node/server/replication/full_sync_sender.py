@@ -171,6 +171,7 @@ class FullSyncSender:
     def _is_due(self, options: SnapshotOptions, steady_ms: int) -> bool:
         """Whether to start the snapshot for this queue now, instead of waiting for more replicas."""
         config = self._context.config
+        cluster = self._context.cluster
         return self._arbiter.may_start(DatasetJob.DISKLESS_SYNC) and (
             not config.repl_diskless_sync
             or bool(self._context.gates.pause.shutdown_until_ms)  # the shutdown waits for these replicas
@@ -178,6 +179,7 @@ class FullSyncSender:
             or 0 < config.repl_diskless_sync_max_replicas <= len(self._diskless_queues[options])
             or any(replica.skips_delay for replica in self._diskless_queues[options])
             or self._is_needed_to_confirm(self._diskless_queues[options])
+            or (cluster is not None and cluster.needs_replica_at_once)
         )
 
     def _is_needed_to_confirm(self, queue: list[Replica]) -> bool:

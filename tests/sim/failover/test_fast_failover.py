@@ -108,3 +108,18 @@ def test_a_primary_that_was_replaced_behind_its_proxy_accepts_no_write():
     cluster.network.heal()
     cluster.run_until(cluster.is_settled, "the primary follows its successor")
     assert cluster.owner_of(0) is replica
+
+
+def test_the_restarted_primary_gets_its_copy_without_the_delay_of_a_full_sync():
+    cluster = Cluster(0, (1, 0, 0), cluster_node_timeout=5000)
+    primary, replica = cluster.shards[0]
+    cluster.ask(replica, "CONFIG", "SET", "repl-diskless-sync-delay", 5)
+    cluster.ask_all(primary, [("SET", tag_of(0), "kept"), ("WAIT", 1, 0)])
+    cluster.run(200)
+    primary.kill()
+    cluster.run(500)
+    primary.start()
+    cluster.run(1000)
+    replica.kill()
+    cluster.run_until(lambda: primary.server.is_primary and primary.view.state_ok, "it takes over again")
+    assert cluster.ask(primary, "GET", tag_of(0)) == "kept"
