@@ -34,7 +34,7 @@ class Snapshot(NamedTuple):
     importing: int = 0
     migrating: int = 0
     departing: int = 0
-    """Those of `migrating` whose target is not in the backup."""
+    """The slots of `migrating` whose target is not in the backup."""
 
 
 def snapshot_name(address: Address, node_id: str) -> str:

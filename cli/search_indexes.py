@@ -48,7 +48,7 @@ class Name(NamedTuple):
 
     @property
     def description(self) -> str:
-        """Its kind and its name, without an article."""
+        """The definition's kind and name, without an article."""
         if self.command == _SYNONYMS:
             return f"synonym group {text_of(self.group)} of {text_of(self.name)}"
         return f"{'search index' if self.command == _CREATE else 'index alias'} {text_of(self.name)}"

@@ -26,7 +26,7 @@ class EvictionBaseline(NamedTuple):
     evicted: Mapping[str, int]
     """The `evicted_keys` of each node that the move can make evict."""
     under_load: Collection[str]
-    """Those of them that were evicting already."""
+    """The nodes among those that were evicting already."""
 
     async def evicted_since(self, cluster: Cluster, receivers: Collection[str]) -> dict[str, int]:
         """Return the evictions that count, by node. `receivers` are the nodes that have got keys."""

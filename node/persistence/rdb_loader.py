@@ -25,7 +25,7 @@ FROM_REDIS_8_FIELD = b"shoal-from-redis-8"
 """Saves `Keyspace.is_from_redis_8`, because a restarted replica may resume the same stream."""
 _SKIPPING = "RDB: skipping the data of the module type"
 _SHARD_MAP = "scdtype00"
-"""Its unknown versions have only the shard map of Redis's search, which is no data."""
+"""Unknown versions of this module type have only the shard map of Redis's search, which is no data."""
 
 
 def _is_from_redis_8(auxiliary: Mapping[bytes, bytes]) -> bool:
