@@ -86,7 +86,7 @@ def advance(context: FailoverContext) -> None:
             election.votes.clear()
             _request_votes(context, primary, is_manual or is_primary_stale)
         elif saved_writes.must_save_first(context, primary):
-            election.awaits_save = True
+            election.is_provisional = True
             context.emit(SaveSnapshot())
         else:
             _win(context, primary, epoch)
@@ -390,6 +390,7 @@ def _request_votes(context: Context, primary: Node, is_forced: bool) -> None:
     election.repeat_at_ms = context.now_ms + wait_ms + context.rng.randrange(wait_ms)
     election.requested_ms = election.requested_ms or context.now_ms
     election.epoch = epoch
+    election.is_provisional |= is_forced and primary.failure.is_self_declared
     election.needs_check = not is_forced and copy_status.needs_check(context)
     election.votes[epoch] = context.own_vote | old_files.vote_of(context, primary)
     if context.own_vote:

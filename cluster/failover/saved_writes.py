@@ -84,10 +84,15 @@ def must_save_first(context: Context, primary: Node) -> bool:
 
 
 def is_primary_back(context: Context, primary: Node) -> bool:
-    """Whether our primary has answered a ping while we held our votes to save."""
+    """Whether our primary has answered a ping or been re-elected during a provisional attempt.
+
+    It is then about to take writes, which a later win of ours would discard.
+    """
     election = context.election
-    link = primary.link
-    return election.awaits_save and link is not None and link.answers_ping_after(election.requested_ms)
+    if not election.is_provisional:
+        return False
+    has_answered = primary.link is not None and primary.link.answers_ping_after(election.requested_ms)
+    return has_answered or primary.config_epoch > election.epoch
 
 
 def must_save_as_successor(context: Context, primary: Node) -> bool:

@@ -101,8 +101,8 @@ class Election:
     """The IDs of the voters at our last request."""
     needs_check: bool = False
     """Whether our last request asked the voters to check the age of our data."""
-    awaits_save: bool = False
-    """Whether we hold our votes until we have saved a snapshot (see failover/saved_writes.py)."""
+    is_provisional: bool = False
+    """Whether the attempt ends if our primary returns: it has yielded, or we hold our votes to save."""
 
     @property
     def requested(self) -> bool:

@@ -113,6 +113,25 @@ def test_a_primary_serves_its_old_data_if_the_replica_cannot_take_over_within_a_
     assert cluster.ask(primary, "GET", KEY) == "later"
 
 
+@pytest.mark.parametrize("hears_its_primary", [True, False])
+def test_a_successor_that_has_lacked_votes_does_not_depose_a_primary_that_serves_again(hears_its_primary):
+    cluster, primary, replica = start()
+    write(cluster, primary, "unsaved")
+    cluster.ask(replica, "CONFIG", "SET", "cluster-manual-failover-timeout", 60_000)
+    for voter in cluster.nodes[2:]:
+        voter.kill()
+    crash_and_restart(cluster, primary)
+    cluster.run(TIMEOUT_MS - 500)
+    if not hears_its_primary:
+        cluster.network.cut([primary.host], [replica.host])
+    for voter in cluster.nodes[2:]:
+        voter.start()
+    cluster.run_until(lambda: cluster.ask_all(primary, [("SET", KEY, "later")]) == ["OK"], "it serves")
+    cluster.run(TIMEOUT_MS)
+    cluster.network.heal()
+    assert served_value(cluster, 4 * TIMEOUT_MS) == "later"
+
+
 def test_a_primary_does_not_wait_for_a_replica_that_may_not_take_over():
     cluster, primary, replica = start()
     never_fail_over(cluster, replica)
