@@ -166,7 +166,7 @@ def prolong_start(context: Context) -> None:
 
 def _allows_fast_failover(context: Context) -> bool:
     """Whether a replica could replace this node without waiting for the node timeout."""
-    return context.settings.fast_failover != "no" and bool(context.myself.replicas)
+    return context.settings.allows_early_replacement and bool(context.myself.replicas)
 
 
 def _may_seem_exited(context: Context) -> bool:

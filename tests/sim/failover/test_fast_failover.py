@@ -123,3 +123,13 @@ def test_the_restarted_primary_gets_its_copy_without_the_delay_of_a_full_sync():
     replica.kill()
     cluster.run_until(lambda: primary.server.is_primary and primary.view.state_ok, "it takes over again")
     assert cluster.ask(primary, "GET", tag_of(0)) == "kept"
+
+
+def test_a_primary_with_an_aof_keeps_serving_while_all_other_nodes_restart():
+    cluster = Cluster(0, (1, 0, 0), appendonly=True, cluster_node_timeout=5000)
+    primary, *others = cluster.nodes
+    cluster.ask(primary, "SET", tag_of(0), "first")
+    for node in others:
+        node.kill()
+    cluster.run(1000)
+    assert cluster.ask(primary, "SET", tag_of(0), "second") == "OK"
