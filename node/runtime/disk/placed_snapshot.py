@@ -12,8 +12,8 @@ The rule:
 
 The signature also shows whether the node's own file is *incidental*: saved for a full sync or a failover, by
 a node without persistence. Such data may be of any age, and Redis serves it only on a primary. So a replica
-deletes that file at its start. Otherwise its empty primary would yield to it. A primary keeps it only
-through a crash.
+deletes that file at its start. Otherwise its empty primary would yield to it. A clean stop deletes it
+if it lacks later writes.
 """
 
 from __future__ import annotations
@@ -68,7 +68,7 @@ def protect(server: Server, log: Log, disk: Disk, saved: SavedConfig) -> None:
         header = _read_header(disk, path)
     except OSError:
         return
-    if not _is_placed(header.get(SIGNATURE, b""), saved):
+    if not _is_placed(header.get(SIGNATURE, b""), saved.own_id, saved.last_save_ms):
         server.rdb.is_incidental = INCIDENTAL in header and not (config.save or config.appendonly)
         if server.rdb.is_incidental and saved.is_replica:
             log.notice(f"Deleting {path}, which this node without persistence has saved for replication.")
@@ -88,12 +88,23 @@ def protect(server: Server, log: Log, disk: Disk, saved: SavedConfig) -> None:
         server.replication.last_copy.unreported_copy = str(kept)
 
 
-def _is_placed(signature: bytes, saved: SavedConfig) -> bool:
+def is_own_file(server: Server, disk: Disk, path: Path) -> bool:
+    """Whether a running cluster node's last save is still in place."""
+    assert server.cluster is not None
+    view = server.cluster.view
+    try:
+        signature = _read_header(disk, path).get(SIGNATURE, b"")
+    except OSError:
+        return False
+    return not _is_placed(signature, view.myself.id, view.last_save_ms)
+
+
+def _is_placed(signature: bytes, own_id: str, last_save_ms: int) -> bool:
     """Whether a file with this signature is not this node's last save. Earlier releases have signed none."""
     if not signature:
-        return bool(saved.last_save_ms)
+        return bool(last_save_ms)
     author, _, save_ms = signature.partition(b"/")
-    return author != saved.own_id.encode() or not save_ms.isdigit() or int(save_ms) < saved.last_save_ms
+    return author != own_id.encode() or not save_ms.isdigit() or int(save_ms) < last_save_ms
 
 
 def _read_header(disk: Disk, path: Path) -> dict[bytes, bytes]:

@@ -12,7 +12,7 @@ from shoal.node.dataset.copies import CopyJob
 from shoal.node.persistence.snapshot_encoder import SnapshotEncoder
 from shoal.node.resp.replies import OK, CommandError, Reply, Status
 from shoal.node.runtime.disk.file_writer import describe
-from shoal.node.runtime.disk.placed_snapshot import next_save_ms, signature_fields
+from shoal.node.runtime.disk.placed_snapshot import is_own_file, next_save_ms, signature_fields
 from shoal.node.runtime.disk.slices import SLICE_BYTES
 from shoal.node.runtime.disk.snapshot_file import SnapshotFile
 from shoal.node.runtime.process.oom_score import score_writer
@@ -197,8 +197,14 @@ class RdbSaver:
         server = self.server
         has_persistence = server.config.save or server.config.appendonly
         is_stale = server.rdb.is_incidental and not (has_persistence or server.rdb.has_current_snapshot)
-        if is_stale and server.cluster is not None and self._running is None:
-            self.disk.discard(self._startup_path)
+        if not is_stale or server.cluster is None or self._running is not None:
+            return
+        path = self._startup_path
+        if is_own_file(server, self.disk, path):  # or an operator has put a backup there
+            self.log.notice(
+                f"Deleting {path}, which this node without persistence has saved for replication."
+            )
+            self.disk.discard(path)
 
     def replace(self, *, is_flushed: bool = True) -> bool:
         """After FLUSHALL, make sure that no snapshot brings the old keys back. Returns False on failure.

@@ -265,6 +265,17 @@ def test_a_cache_does_not_come_back_from_a_clean_stop_with_the_last_full_sync_of
     assert value_after_start(cluster, primary, former) is None
 
 
+def test_a_stop_keeps_a_backup_that_has_replaced_the_file_of_a_full_sync():
+    source, origin, _ = start()
+    source.ask(origin, "SAVE")
+    cluster, former, primary = cache_after_a_full_sync()
+    cluster.ask(primary, "CLUSTER", "FAILOVER")
+    cluster.run(1000)
+    primary.storage.files["dump.rdb"] = origin.storage.files["dump.rdb"]
+    shut_down(cluster, former, primary)
+    assert value_after_start(cluster, primary, former) == "old"
+
+
 def test_a_handover_in_a_cache_writes_no_file():
     cluster = Cluster(0, (1, 0, 0))
     primary, replica = cluster.shards[0]
