@@ -22,10 +22,11 @@ def server_program() -> Path:
 
 
 def make_full_cache(address: str, tag: str) -> None:
+    """With an LRU policy, Redis answers OOM if its sample of the one slot meets only empty buckets."""
     fill(address, [f"{tag}{number}" for number in range(300)], size=2000)
     with client(address) as link:
         limit = link.info("memory")["used_memory"] + 500_000
-    ask(address, "CONFIG SET", "maxmemory", limit, "maxmemory-policy", "allkeys-lru")
+    ask(address, "CONFIG SET", "maxmemory", limit, "maxmemory-policy", "allkeys-random")
 
 
 def overfill(address: str, prefix: str) -> None:
