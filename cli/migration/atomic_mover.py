@@ -152,6 +152,7 @@ class AtomicMover:
         healthy_at = started
         keys = 0
         size = 0
+        was_delayed = False
         while True:
             await _pause(started)
             migration = await self._find(self._driver, slots, earlier)
@@ -165,7 +166,11 @@ class AtomicMover:
             if not migration.is_running:
                 self._progress.keys(-keys, -size)
                 raise await self._explain(migration)
-            if not migration.message:
+            is_delayed = KnownError.REPLICA_IS_SYNCING.matches(migration.message)
+            if is_delayed and not was_delayed:
+                self._progress.warn(f"{self._where}: {migration.message}.")
+            was_delayed = is_delayed
+            if is_delayed or not migration.message:
                 healthy_at = trio.current_time()
             elif trio.current_time() - healthy_at > self._timeout:
                 raise CliError(f"{self._where}: {migration.message}; see shoal check")

@@ -49,6 +49,9 @@ class KnownError(Enum):
     LIBRARY_TOO_SLOW = r"FUNCTION LOAD timeout"
     MODULE_CANNOT_COPY = r"not supported for this module key"
     IMPORT_OUT_OF_MEMORY = r"\(OOM\)"
+    REPLICA_IS_SYNCING = r"Waiting for a replica that is syncing"
+    """An atomic migration starts when the sync has ended."""
+    BUSY_FOR_NOW = r"^(LOADING|BUSY|TRYAGAIN) "
 
     # The tool says these of a node that it cannot use, the second in OpenSSL's words.
     PASSWORD_MISMATCH = r"wants a password|has no password"

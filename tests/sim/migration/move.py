@@ -52,6 +52,15 @@ class Move(Cluster):
         self.network.cut([primary.host], [replica.host])
         return replica
 
+    def begin_slow_sync(self, shard: int, seconds: int) -> None:
+        """Restart a replica, whose primary then delays its full sync."""
+        primary, replica = self.shards[shard]
+        delay = ("repl-diskless-sync-delay", seconds, "repl-diskless-sync-max-replicas", 0)
+        self.ask(primary, "CONFIG", "SET", *delay)
+        replica.kill()
+        replica.start()
+        self.run(300)
+
     def crash_and_restart(self, replica: Node, *others: Node) -> None:
         """Kill these nodes. Only the replica returns, with a nodes.conf that it can save again."""
         for node in (*others, replica):

@@ -62,6 +62,14 @@ def test_reshard_goes_on_atomically_once_the_replica_has_synced(release):
     assert "not in sync" in report["warnings"][0]
 
 
+def test_reshard_waits_for_a_syncing_replica_beyond_its_timeout():
+    move = Move((0, 1, 0))
+    move.begin_slow_sync(1, seconds=6)
+    status, report = reshard(move, "--timeout", 1000)
+    assert (status, report["moved_atomically"]) == (0, 10)
+    assert len(report["warnings"]) == 1 and "syncing" in report["warnings"][0]
+
+
 def test_a_replica_that_is_loading_does_not_count_as_lacking_the_protocol():
     move = Move((0, 1, 0))
     move.shards[1][1].server.context.gates.async_loading = True

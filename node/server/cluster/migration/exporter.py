@@ -25,7 +25,7 @@ from shoal.node.server.cluster.migration import peer_calls, protocol
 from shoal.node.server.cluster.migration.job import WAIT, Job, MigrationError, State, Steps
 from shoal.node.server.cluster.migration.journal import Journal
 from shoal.node.server.cluster.migration.slot_snapshot import SlotSnapshot
-from shoal.node.server.cluster.migration.transfer import Transfer
+from shoal.node.server.cluster.migration.transfer import Transfer, has_syncing_replica
 from shoal.node.server.cluster.peer_links import PeerLink, PeerLinks, reply_timeout_ms
 from shoal.node.server.state.context import ServerContext
 from shoal.node.server.state.copy_limit import CopyLimit
@@ -91,15 +91,22 @@ class Exporter(Transfer):
 
     def steps(self) -> Steps:
         """Run the export: handshake, snapshot, buffered writes, then the handoff of ownership."""
-        while self.job.slots & slots_in_stages(self._view, *Stage) or not self._journal.has_all_replicas:
+        while not self._may_connect():
             if self._time_in_state_ms > reply_timeout_ms(self._context):
                 raise MigrationError(self._why_not_ready(), ErrorCode.NOT_READY)
             yield WAIT
         with self._links.open(self._peer, self.job.credentials) as link:
             yield from self._establish(link)
+            yield from self._wait_for_syncing_replica()  # only now, so that the target hears from us
             yield from self._send_snapshot(link)
             yield from self._catch_up(link)
             yield from self._hand_off(link)
+
+    def _may_connect(self) -> bool:
+        """Whether no earlier migration has the slots, and each replica is in sync or on its way there."""
+        if self.job.slots & slots_in_stages(self._view, *Stage):
+            return False
+        return self._journal.has_all_replicas or has_syncing_replica(self._context, self._journal)
 
     def _why_not_ready(self) -> str:
         """Explain what has kept the export from starting."""
@@ -117,6 +124,9 @@ class Exporter(Transfer):
         needs = (protocol.DATABASES, b"%d" % (highest + 1)) if highest else ()
         request = protocol.request(protocol.ESTABLISH, job.source, job.name, job.slots, *needs)
         reply = yield from peer_calls.call(link, request)
+        while KnownError.REPLICA_IS_SYNCING.matches(reply):
+            yield from self._delay_for_sync()
+            reply = yield from peer_calls.call(link, request)
         if needs and KnownError.SYNTAX.matches(reply):
             raise MigrationError(
                 f"The target cannot take database {highest}: it does not support cluster-whole-databases"

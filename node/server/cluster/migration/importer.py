@@ -22,17 +22,19 @@ from shoal.node.server.cluster.migration.job import WAIT, Job, MigrationError, S
 from shoal.node.server.cluster.migration.journal import Journal
 from shoal.node.server.cluster.migration.slot_loader import SlotLoader
 from shoal.node.server.cluster.migration.snapshots import Snapshots
-from shoal.node.server.cluster.migration.transfer import Transfer
+from shoal.node.server.cluster.migration.transfer import Transfer, lacks_replicas_to_write
 from shoal.node.server.cluster.peer_links import PeerLinks, reply_timeout_ms
 from shoal.node.server.config.directive_types import ULONG_MAX
 from shoal.node.server.state.context import ServerContext
 from shoal.node.server.state.effects import AdvancePeerTasks
 from shoal.node.server.state.session import Session, SlotImport
 from shoal.support.error_codes import ErrorCode, append_code
+from shoal.support.error_texts import KnownError
 
 MAX_EPOCH_LEAD = 1 << 32
 """A grant whose epoch is further ahead of ours is corrupt, and could make the epochs overflow."""
 
+LACKS_REPLICAS = "has fewer replicas than min-replicas-to-write"
 _OOM = "Ran out of memory (OOM) during slot import"
 
 
@@ -98,6 +100,8 @@ class Importer(Transfer):
             while any(database.indexes.filling for database in self._whole_databases):
                 yield WAIT  # an index was created meanwhile, and its queries would get TRYAGAIN
             yield from self._journal.confirm_data()
+            if lacks_replicas_to_write(self._context):
+                raise MigrationError(f"Target node {LACKS_REPLICAS}", ErrorCode.NOT_READY)
             self._send(protocol.REQUEST_PAUSE)
             yield from self._expect(protocol.CATCH_UP, protocol.PAUSED)
         self._enter(State.REQUESTED)
@@ -109,14 +113,18 @@ class Importer(Transfer):
     def _ask_source(self) -> Steps:
         """Ask the source to start its export, and wait until it connects."""
         job = self.job
+        yield from self._wait_for_syncing_replica()  # a source of 0.7 would not
         with self._links.open(self._peer) as link:
             yield from peer_calls.await_login(link)
             reply = yield from peer_calls.call(
                 link, protocol.request(protocol.EXPORT, job.target, job.name, job.slots)
             )
+        if KnownError.BUSY_FOR_NOW.matches(reply):
+            raise MigrationError(f"The source refused: {reply}", ErrorCode.NOT_READY)
         if reply != b"OK":
             raise peer_calls.refusal("The source refused", str(reply))
         while self._session is None:
+            yield from self._wait_for_syncing_replica()
             if self._time_in_state_ms > 2 * reply_timeout_ms(self._context):
                 raise MigrationError(
                     "The source did not connect. See CLUSTER MIGRATION STATUS there.", ErrorCode.INTERRUPTED
@@ -139,6 +147,7 @@ class Importer(Transfer):
         theirs = parse_integer(grant[1]) if len(grant) > 1 else 0
         if theirs is None or theirs > ours + MAX_EPOCH_LEAD:
             raise MigrationError("The grant has an invalid epoch")
+        self.job.may_retry = False
         self._enter(State.GRANTED)
         self._journal.write(
             replace(
@@ -218,8 +227,10 @@ class Importer(Transfer):
 
     def _check_can_store(self) -> None:
         if problem := self._storage_problem():
-            is_demoted = not self._context.gates.is_primary
-            raise MigrationError(problem, ErrorCode.INTERRUPTED if is_demoted else ErrorCode.FAILED)
+            if not self._context.gates.is_primary:
+                raise MigrationError(problem, ErrorCode.INTERRUPTED)
+            # As in Redis, CLUSTER MIGRATION tries again. Tools that start a migration on the source do not.
+            raise MigrationError(problem, ErrorCode.NOT_READY if self.job.may_retry else ErrorCode.FAILED)
 
     def _storage_problem(self) -> str:
         """Return why this node cannot store imported keys, or an empty string."""

@@ -84,6 +84,9 @@ class Job:
     credentials: tuple[bytes, ...] = ()
     """The user and password for the target, if the operator gave any."""
     on_ended: Callable[[Job], None] | None = None
+    may_retry: bool = False
+    """Whether the target tries again after a failure that may pass, as it does for CLUSTER MIGRATION."""
+    retries: int = 0
 
     def __str__(self) -> str:
         direction = f"to {self.target}" if self.is_export else f"from {self.source}"
@@ -101,6 +104,21 @@ class Job:
             self.outcome = outcome
             self.message = message
             self.error_code = code if outcome is State.FAILED else None
+
+    @property
+    def awaits_retry(self) -> bool:
+        """Whether an attempt has failed, and the target may make another under the same name."""
+        return self.may_retry and self.error_code in (ErrorCode.NOT_READY, ErrorCode.INTERRUPTED)
+
+    def begin_retry(self) -> None:
+        """Forget the failure and the progress of the last attempt."""
+        self.retries += 1
+        self.outcome = None
+        self.error_code = None
+        self.message = ""
+        self.total_bytes = 0
+        self.copied_keys = 0
+        self.copied_bytes = 0
 
     @property
     def _ranges(self) -> bytes:
@@ -132,16 +150,21 @@ class Job:
         }
 
     def redis_status(self) -> Reply:
-        """An entry of CLUSTER MIGRATION STATUS."""
+        """An entry of CLUSTER MIGRATION STATUS.
+
+        Redis retries whatever has "failed", so redis-cli goes on waiting. A final failure is "canceled".
+        """
+        is_given_up = self.state is State.FAILED and not self.awaits_retry
+        state = State.CANCELLED if is_given_up else self.state
         return {
             b"id": self.name.encode(),
             b"slots": self._ranges,
             b"source": self.source.encode(),
             b"dest": self.target.encode(),
             b"operation": b"migrate" if self.is_export else b"import",
-            b"state": self.state.value[1],
+            b"state": state.value[1],
             b"last_error": self._explanation,
-            b"retries": 0,
+            b"retries": self.retries,
             b"create_time": self.created_ms,
             b"start_time": self.started_ms,
             b"end_time": self.ended_ms,

@@ -50,6 +50,9 @@ SAVING = b"SAVING"
 CANNOT_SAVE = b"CANNOT-SAVE"
 """SAVING or CANNOT-SAVE replaces PENDING until the target has saved the migration's last snapshot."""
 
+WAITING_FOR_SYNC = "Waiting for a replica that is syncing"
+"""A job's message, and a refusal of ESTABLISH. The source repeats its request, and tools keep waiting."""
+
 ACK_EVERY_MS = 1000
 
 

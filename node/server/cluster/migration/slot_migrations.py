@@ -56,6 +56,9 @@ RETRY_MS = 10
 """How long a command from a source waits before it is tried again."""
 REPLICA_TIMEOUTS = 2
 """How many reply timeouts a silent replica gets. One that is down is marked FAIL sooner."""
+MAX_RETRIES = 10
+FIRST_RETRY_MS = 1000
+LONGEST_RETRY_MS = 4000
 
 _REASSIGNED = "The slots were assigned to another node"
 _FAILED_OVER = "A failover occurred. The new primary completes the migration or undoes it."
@@ -143,13 +146,16 @@ class SlotMigrations:
     def start_import(self, slots: int, source: Node, name: str = "") -> Job:
         """Create an import. Unless `establish` follows at once, it asks the source to connect."""
         job = self._add_job(name, slots, source.id, is_export=False)
-        loader = self._new_loader(slots)
+        self._run(job, self._import(self._add_importer(job, source), source))
+        return job
+
+    def _add_importer(self, job: Job, source: Node) -> Importer:
+        loader = self._new_loader(job.slots)
         importer = Importer(
             self._context, self.journal, self._snapshots, self.links, job, source, loader, self._importers
         )
         self._importers[job] = importer
-        self._run(job, self._migrate(importer))
-        return job
+        return importer
 
     def establish(self, session: Session, name: str, slots: int, source: Node, databases: int) -> None:
         """Turn a client into the connection of an import, which may write to this many databases."""
@@ -161,16 +167,17 @@ class SlotMigrations:
         importer.attach(session, databases, lambda: self._holds_imports)
         session.divert = partial(self._receive, importer)
 
-    def fail_import(self, name: str, reason: str) -> None:
-        """End an import that has asked its source to connect, and would refuse the connection."""
+    def fail_import(self, name: str, reason: str, code: ErrorCode) -> None:
+        """Fail an import that has asked its source to connect, and would refuse the connection."""
         if (job := self.jobs.get(name)) in self._importers and job.state is State.CONNECTING:
-            job.decide(State.FAILED, reason)
+            job.decide(State.FAILED, reason, code)
             self.wake()
 
     def cancel(self, job: Job) -> bool:
-        """Roll a migration back. Returns False if it is too late for that."""
-        if not self._can_roll_back(job):
+        """Roll a migration back, or keep it from being retried. Returns False if it is too late."""
+        if not (self._can_roll_back(job) or job.awaits_retry):
             return False
+        job.may_retry = False
         job.decide(State.CANCELLED)
         self.wake()
         return True
@@ -217,6 +224,7 @@ class SlotMigrations:
         target = peer if is_export else me
         name = name or context.rng.randbytes(20).hex()
         job = Job(name, slots, source, target, is_export, context.keyspace.now_ms)
+        self.jobs.pop(name, None)  # a retry counts as the newest job
         self.jobs[name] = job
         return job
 
@@ -246,6 +254,7 @@ class SlotMigrations:
         self._track_pauses()
         if not self._is_primary:
             for job in list(self.running):
+                job.may_retry = False
                 self._finish(job, _FAILED_OVER, ErrorCode.INTERRUPTED)
             if self._view.myself.is_primary:
                 delays.append(WAIT)  # the promotion waits for nodes.conf
@@ -341,6 +350,28 @@ class SlotMigrations:
                 job.obstacle = f"Waiting for replica {silent[0]}, which has lost contact with its primary"
                 context.log(Level.WARNING, f"{job}: {job.obstacle}")
 
+    def _import(self, importer: Importer, source: Node) -> Steps:
+        """Run an import, and repeat it after a failure that may pass, if it was asked to."""
+        job = importer.job
+        yield from self._migrate(importer)
+        while job.awaits_retry and job.retries < MAX_RETRIES:
+            yield from self._wait_for_retry(job)
+            is_open = job.slots & (self._view.migrating_bits | self._view.importing_bits)
+            if not job.awaits_retry or is_open or source.fail or job.slots & ~source.slot_bits:
+                break
+            job.begin_retry()
+            yield from self._migrate(self._add_importer(job, source))
+        job.may_retry = False
+
+    def _wait_for_retry(self, job: Job) -> Steps:
+        """Wait longer after each failure. A cancellation ends the wait."""
+        keyspace = self._context.keyspace
+        self._context.log(Level.NOTICE, f"{job} will be tried again. {job.message}")
+        job.enter(State.CONNECTING, keyspace.now_ms)
+        due_ms = keyspace.steady_ms + min(FIRST_RETRY_MS << job.retries, LONGEST_RETRY_MS)
+        while keyspace.steady_ms < due_ms and job.awaits_retry:
+            yield WAIT
+
     def _migrate(self, transfer: Transfer) -> Steps:
         """Run a transfer, roll it back if it fails before the grant, and then clean up."""
         job = transfer.job
@@ -386,7 +417,8 @@ class SlotMigrations:
         level = Level.WARNING if job.state is State.FAILED else Level.NOTICE
         context.log(level, f"{job} has ended: {job.state.name.lower()}. {job.message}".rstrip())
         if job.state is not State.SUCCESS:  # a success is recorded as a move of slots
-            context.record(Kind.MIGRATION, f"gave up a migration: {job.message}", job.slots)
+            reason = job.message or "It was cancelled"
+            context.record(Kind.MIGRATION, f"gave up a migration: {reason}", job.slots)
         if job.on_ended is not None:
             job.on_ended(job)
         finished = [each.name for each in self.jobs.values() if each not in self.running]

@@ -6,10 +6,23 @@ from abc import ABC, abstractmethod
 
 from shoal.cluster.state.node import Node
 from shoal.node.server.cluster.migration import protocol
-from shoal.node.server.cluster.migration.job import Job, MigrationError, State, Steps
-from shoal.node.server.cluster.migration.journal import Journal
+from shoal.node.server.cluster.migration.job import WAIT, Job, MigrationError, State, Steps
+from shoal.node.server.cluster.migration.journal import Journal, Position
+from shoal.node.server.cluster.peer_links import reply_timeout_ms
 from shoal.node.server.state.context import ServerContext
 from shoal.support.error_codes import ErrorCode
+
+
+def has_syncing_replica(context: ServerContext, journal: Journal) -> bool:
+    """Whether a working replica has yet to finish its sync, and none has lost contact."""
+    since_ms = context.keyspace.steady_ms - reply_timeout_ms(context)
+    return bool(journal.replicas_behind(Position())) and not journal.silent_replicas(since_ms)
+
+
+def lacks_replicas_to_write(context: ServerContext) -> bool:
+    """Whether `min-replicas-to-write` would refuse the writes to slots that this node takes."""
+    context.gates.closed_now()  # counts the replicas
+    return context.gates.lacks_good_replicas
 
 
 class Transfer(ABC):
@@ -66,6 +79,21 @@ class Transfer(ABC):
         if steady_ms - self._ack_sent_ms >= protocol.ACK_EVERY_MS:
             self._ack_sent_ms = steady_ms
             self._send(protocol.ACK)
+
+    def _wait_for_syncing_replica(self) -> Steps:
+        """Wait for as long as a replica syncs. Data that moved meanwhile would only fill buffers."""
+        while has_syncing_replica(self._context, self._journal):
+            yield from self._delay_for_sync()
+        self.job.message = ""
+
+    def _delay_for_sync(self) -> Steps:
+        """Show that a replica of either shard delays the start. That time counts for no timeout."""
+        self.job.message = protocol.WAITING_FOR_SYNC
+        self._note_input()
+        self._enter(self.job.state)
+        due_ms = self._context.keyspace.steady_ms + WAIT
+        while self._context.keyspace.steady_ms < due_ms:
+            yield WAIT
 
     def _count_flushes(self) -> int:
         """Return how often the moving databases have been flushed. Any change fails the migration."""

@@ -111,10 +111,15 @@ def _import(session: ServerSession, bounds: Sequence[bytes]) -> Reply:
         raise CommandError("ERR slots belong to different source nodes")
     if source.is_myself:
         raise CommandError("ERR this node is already the owner of the slot range")
-    if any(job.slots & slots and not job.is_export and job.outcome is None for job in migrations.running):
+    if source.is_other_server:
+        raise CommandError("ERR the source is not a Shoal node. Move these slots with shoal reshard.")
+    imports = (job for job in migrations.running if not job.is_export and job.slots & slots)
+    if any(job.outcome is None or job.awaits_retry for job in imports):
         raise CommandError("ERR overlapping import exists")
     check_can_migrate(view, slots)
-    return migrations.start_import(slots, source).name.encode()
+    job = migrations.start_import(slots, source)
+    job.may_retry = True
+    return job.name.encode()
 
 
 def _select_jobs(migrations: SlotMigrations, args: Sequence[bytes]) -> list[Job]:

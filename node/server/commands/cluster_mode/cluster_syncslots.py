@@ -18,6 +18,8 @@ from shoal.node.commands.options import SYNTAX_ERROR, parse_int32
 from shoal.node.resp.replies import NO_REPLY, OK, CommandError, Reply, Status
 from shoal.node.server.cluster.doubt_log import INHERIT
 from shoal.node.server.cluster.migration import protocol
+from shoal.node.server.cluster.migration.importer import LACKS_REPLICAS
+from shoal.node.server.cluster.migration.transfer import has_syncing_replica, lacks_replicas_to_write
 from shoal.node.server.commands.cluster_mode import foreign_migrations
 from shoal.node.server.commands.cluster_mode.cluster import cluster_of
 from shoal.node.server.commands.cluster_mode.cluster_migration import (
@@ -29,7 +31,8 @@ from shoal.node.server.commands.cluster_mode.cluster_migration import (
 )
 from shoal.node.server.server_session import ServerSession
 from shoal.node.server.state.link_proof import require_member
-from shoal.support.error_codes import ErrorCode, append_code
+from shoal.support.error_codes import ErrorCode, append_code, split_code
+from shoal.support.error_texts import KnownError
 
 
 class _Request(NamedTuple):
@@ -55,12 +58,7 @@ def cluster_syncslots(session: ServerSession, kind: bytes, *args: bytes) -> Repl
         case protocol.CAPA if len(args) == 2 and args[0] == INHERIT[-1] and not session.in_exec:
             return _inherit_doubts(session, args[1])
         case protocol.EXPORT:
-            target, name, slots = _parse_from_member(session, args)
-            check_can_export(session, slots)
-            if name in migrations.jobs:
-                raise CommandError("ERR A slot migration with this name exists")
-            migrations.start_export(slots, find_target(view, target.encode()), name=name)
-            return OK
+            return _export(session, _parse_from_member(session, args))
         case protocol.OUTCOME:
             sender, name, slots = _parse_from_member(session, args)
             # The source keeps its copy until this node has saved a snapshot with the slots.
@@ -89,40 +87,74 @@ def _inherit_doubts(session: ServerSession, text: bytes) -> Reply:
     return OK
 
 
+def _export(session: ServerSession, request: _Request) -> Reply:
+    """Start the export that a target asks for. A retry has the name of the attempt that has failed."""
+    migrations = migrations_of(session)
+    earlier = migrations.jobs.get(request.name)
+    if earlier in migrations.running or request.name in migrations.journal.handoffs:
+        raise _refusal("ERR A slot migration with this name has not ended", ErrorCode.NOT_READY)
+    if earlier is not None and not earlier.awaits_retry:
+        reason = earlier.message or earlier.state.name.lower()
+        raise _refusal(f"ERR This slot migration has ended: {reason}", ErrorCode.FAILED)
+    check_can_export(session, request.slots)
+    try:
+        target = find_target(cluster_of(session).view, request.sender.encode())
+    except CommandError as error:  # our view may be behind
+        raise _refusal(str(error), ErrorCode.NOT_READY) from None
+    job = migrations.start_export(request.slots, target, name=request.name)
+    job.may_retry = True
+    job.retries = 0 if earlier is None else earlier.retries + 1
+    return OK
+
+
 def _establish(session: ServerSession, args: tuple[bytes, ...]) -> Reply:
     """Accept a source's request to import slots on this connection, or raise CommandError.
 
-    An obstacle that may pass is retried until the connection is half a node timeout old. A trailing
-    `DATABASES n` says that whole databases below `n` move with the slots.
+    A trailing `DATABASES n` says that whole databases below `n` move with the slots.
     """
     migrations = migrations_of(session)
-    view = cluster_of(session).view
     has_homes = args[-2:-1] == (protocol.DATABASES,)
-    sender, name, slots = _parse_from_member(session, args[:-2] if has_homes else args)
+    request = _parse_from_member(session, args[:-2] if has_homes else args)
     databases = parse_int32(args[-1]) if has_homes else 1
     try:
-        check_can_migrate(view, slots)
+        source = _admit(session, request, databases)
+    except CommandError as refusal:
+        if not KnownError.REPLICA_IS_SYNCING.matches(refusal):
+            reason, code = split_code(str(refusal).removeprefix("ERR "))
+            migrations.fail_import(request.name, reason, code or ErrorCode.FAILED)
+        raise
+    if source is None:
+        migrations.retry_soon(session, [b"CLUSTER", b"SYNCSLOTS", protocol.ESTABLISH, *args])
+        return NO_REPLY
+    migrations.establish(session, request.name, request.slots, source, databases)
+    return Status(protocol.reply_from(cluster_of(session).view.myself.id, protocol.OK_FROM_SHOAL))
+
+
+def _admit(session: ServerSession, request: _Request, databases: int) -> Node | None:
+    """Return the source if its import may start, or None if the request must wait. Raises CommandError.
+
+    An obstacle that may pass is awaited until the connection is half a node timeout old.
+    """
+    view = cluster_of(session).view
+    try:
+        check_can_migrate(view, request.slots)
     except CommandError as error:  # a failover or another tool has come between
         raise _refusal(str(error), ErrorCode.NOT_READY) from None
     if databases > 1 and (lack := _lack_of_databases(session, databases)):
-        reason = f"Target node cannot take database {databases - 1}. {lack}"
-        migrations.fail_import(name, reason)  # if this node has asked for the migration, its job ends too
-        raise _refusal(f"ERR {reason}", ErrorCode.FAILED)
-    source = view.nodes.get(sender)
+        raise _refusal(f"ERR Target node cannot take database {databases - 1}. {lack}", ErrorCode.FAILED)
+    source = view.nodes.get(request.sender)
     if source is None or source.is_myself:
         raise _refusal("ERR Target node does not know the source node", ErrorCode.NOT_READY)
-    if obstacle := _transient_obstacle(session, source, slots):
+    if obstacle := _transient_obstacle(session, source, request.slots):
         if session.steady_ms - session.created_ms > session.server.config.cluster_node_timeout // 2:
             raise _refusal(f"ERR Target node {obstacle}", ErrorCode.NOT_READY)
-        migrations.retry_soon(session, [b"CLUSTER", b"SYNCSLOTS", protocol.ESTABLISH, *args])
-        return NO_REPLY
-    _check_has_no_keys(session, slots)
-    migrations.establish(session, name, slots, source, databases)
-    return Status(protocol.reply_from(view.myself.id, protocol.OK_FROM_SHOAL))
+        return None
+    _check_has_no_keys(session, request.slots)
+    return source
 
 
 def _refusal(text: str, code: ErrorCode) -> CommandError:
-    """Build an error reply to ESTABLISH. The source passes its code on to the tool."""
+    """Build an error reply to the other side, which acts on its code or passes it on to the tool."""
     return CommandError(append_code(text, code))
 
 
@@ -163,8 +195,14 @@ def _transient_obstacle(session: ServerSession, source: Node, slots: int) -> str
         return "has another migration of these slots"
     if len(view.myself.replicas) < session.server.config.cluster_durable_replicas:
         return "has fewer replicas than cluster-durable-replicas"
-    if not migrations.journal.has_all_replicas:
+    context = session.server.context
+    if has_syncing_replica(context, migrations.journal):
+        if not source.is_other_server:  # Valkey would not ask again, so its import waits at a later step
+            return f"is not ready. {protocol.WAITING_FOR_SYNC}"
+    elif not migrations.journal.has_all_replicas:
         return "has a replica that is not in sync"
+    elif lacks_replicas_to_write(context):
+        return LACKS_REPLICAS
     return "is paused" if migrations.is_suspended else ""
 
 
