@@ -317,6 +317,8 @@ def test_bad_requests_start_nothing():
         f"SLOTSRANGE 0 9000 {to}": "not served by this node",
         f"SLOTSRANGE 0 5 {to} SLOTSRANGE 5 6 {to}": "overlap",
         f"SLOTSRANGE 0 5 {to} AUTH x": "syntax",
+        f"SLOTSRANGE 0 5 {to} RATE": "syntax",
+        f"SLOTSRANGE 0 5 {to} RATE 0": "positive",
         "SLOTSRANGE 0 5 6": "No end slot",
         "SLOTSRANGE 0 5 NODE x": "Unknown node",
         f"SLOTSRANGE 0 5 NODE {move.source.id}": "this node",

@@ -3,6 +3,9 @@
 The source sends a snapshot of the slots, then the writes made meanwhile, and pauses the slots for the last
 ones. Its `Handoff` is the stage of the migration, which `journal.py` saves in nodes.conf and on the replicas.
 Methods that return `Steps` are generators, which yield the most milliseconds until their next step.
+
+A rate limit slows the snapshot and the first rounds of writes. It never applies to the last rounds or to the
+pause, and it ends when the writes that wait would take too much memory.
 """
 
 from __future__ import annotations
@@ -10,7 +13,9 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Sequence
 from contextlib import closing
+from math import ceil
 
+from shoal.cluster.effects import Level
 from shoal.cluster.slot_owners.handoffs import awaits_failed_source, slots_in_stages
 from shoal.cluster.slot_sets import slots_of
 from shoal.cluster.state.handoff_state import Handoff, Stage
@@ -24,14 +29,15 @@ from shoal.node.server.cluster.doubt_log import doubts_for
 from shoal.node.server.cluster.migration import peer_calls, protocol
 from shoal.node.server.cluster.migration.job import WAIT, Job, MigrationError, State, Steps
 from shoal.node.server.cluster.migration.journal import Journal
-from shoal.node.server.cluster.migration.slot_snapshot import SlotSnapshot
+from shoal.node.server.cluster.migration.slot_snapshot import STEP_BYTES, SlotSnapshot
 from shoal.node.server.cluster.migration.transfer import Transfer, has_syncing_replica
 from shoal.node.server.cluster.peer_links import PeerLink, PeerLinks, reply_timeout_ms
 from shoal.node.server.state.context import ServerContext
-from shoal.node.server.state.copy_limit import CopyLimit
+from shoal.node.server.state.copy_limit import DEFAULT_LIMIT_BYTES, CopyLimit
 from shoal.node.server.writes.propagation import Propagation
 from shoal.support.error_codes import ErrorCode
 from shoal.support.error_texts import KnownError
+from shoal.support.pacing import Pace
 
 SLICE_NS = 1_000_000
 """How long one turn of the event loop encodes keys while clients are active."""
@@ -44,6 +50,10 @@ PAUSE_BELOW_BYTES = 32 * 1024
 """The slots are paused once the target is at most this far behind, which it applies in a few milliseconds."""
 MAX_ROUNDS = 10
 """If the target does not gain on the clients in this many rounds, only the pause lets it catch up."""
+
+PACED_STEPS_PER_SECOND = 10
+PACE_SLACK_SECONDS = 0.2
+SHORTEST_PACED_ROUND_MS = 200
 
 
 class Exporter(Transfer):
@@ -72,6 +82,8 @@ class Exporter(Transfer):
         self._snapshot: SlotSnapshot | None = None
         self._commands_seen = context.statistics.commands
         """The number of commands that clients had run before the last slice."""
+        self._pace: Pace | None = None
+        """Set while the job's rate limit applies."""
         self._limit = CopyLimit(context, CopyJob.MIGRATION)
         context.keyspace.copies.add(self, CopyJob.MIGRATION)  # eviction then leaves `held_bytes` out
 
@@ -149,6 +161,8 @@ class Exporter(Transfer):
         context = self._context
         job = self.job
         self._start(State.SNAPSHOTTING)
+        if job.rate:
+            self._pace = Pace(job.rate, self._now_seconds, slack=PACE_SLACK_SECONDS)
         job.total_bytes = sum(map(self._databases[0].slot_bytes, slots_of(job.slots)))
         job.total_bytes += sum(database.store.data_bytes for database in self._whole_databases)
         if self._target_is_shoal:
@@ -161,9 +175,47 @@ class Exporter(Transfer):
                 while not link.has_room:
                     yield WAIT
                 yield from self._send_slice(link, snapshot)
+                yield from self._keep_pace()
         self._snapshot = None
         self._limit.succeeded()  # resets the count of snapshots that were given up for their memory
+        yield from self._send_paced_writes(link)
         self._send(protocol.SNAPSHOT_EOF)
+
+    def _send_paced_writes(self, link: PeerLink) -> Steps:
+        """Under a rate limit, send the writes that were made during the snapshot, and then end the limit.
+
+        Clients may write faster than the limit. So a round exceeds it if it would otherwise take more than
+        half as long as the one before. All rounds together then take no longer than the snapshot.
+        """
+        job = self.job
+        round_ms = self._time_in_state_ms // 2
+        while self._pace is not None and job.buffered_bytes and round_ms >= SHORTEST_PACED_ROUND_MS:
+            self._enter(State.STREAMING)
+            self._pace.rate = max(job.rate, job.buffered_bytes * 1000 / round_ms)
+            yield from self._send_writes(link)
+            round_ms = min(round_ms, self._time_in_state_ms) // 2
+        self._pace = None
+
+    def _keep_pace(self) -> Steps:
+        """Wait until the data sent so far is within the rate limit, if there is one."""
+        while self._pace is not None and (seconds := self._pace.delay(self._now_seconds)):
+            if self._is_short_of_buffers:
+                self._context.log(Level.NOTICE, f"{self.job} ignores its rate limit to keep up with writes.")
+                self._pace = None
+            else:
+                yield min(ceil(seconds * 1000), WAIT)
+
+    @property
+    def _is_short_of_buffers(self) -> bool:
+        """Whether the writes or the copies that wait have used up a quarter of their limit."""
+        config = self._context.config
+        writes_limit = config.client_output_buffer_limit["replica"].hard_bytes or 4 * DEFAULT_LIMIT_BYTES
+        copies_limit = config.maxmemory_copies or DEFAULT_LIMIT_BYTES
+        return self.job.buffered_bytes > writes_limit // 4 or self._copy_bytes > copies_limit // 4
+
+    @property
+    def _now_seconds(self) -> float:
+        return self._context.keyspace.steady_ms / 1000
 
     def _send_doubts(self, link: PeerLink) -> None:
         """Pass on the keys in doubt that an aborted key-by-key move has left in these slots."""
@@ -179,9 +231,12 @@ class Exporter(Transfer):
         is_slowed = context.config.rdb_key_save_delay > 0
         is_throttled = self._have_clients_run() and self.job.buffered_bytes <= UNTHROTTLED_ABOVE_BYTES
         until_ns = began_ns + (SLICE_NS if is_throttled else IDLE_SLICE_NS)
+        pace = self._pace
+        budget = STEP_BYTES if pace is None else min(ceil(pace.rate / PACED_STEPS_PER_SECOND), STEP_BYTES)
         while link.has_room and not snapshot.done:
-            self._send_data(link, snapshot.step(1) if is_slowed else snapshot.step())
-            if is_slowed or context.clock_ns() > until_ns:
+            self._send_data(link, snapshot.step(1 if is_slowed else budget))
+            is_ahead = pace is not None and pace.delay(self._now_seconds) > 0
+            if is_slowed or is_ahead or context.clock_ns() > until_ns:
                 break
         self.job.copied_keys = snapshot.keys_written
         elapsed_ms = (context.clock_ns() - began_ns) // 1_000_000
@@ -319,6 +374,7 @@ class Exporter(Transfer):
             self.job.buffered_bytes -= len(part)
             assert self.job.buffered_bytes >= 0
             self._send_data(link, bytes(part))
+            yield from self._keep_pace()
 
     # --- the connection ----------------------------------------------------------------------------
 
@@ -328,6 +384,8 @@ class Exporter(Transfer):
 
     def _send_data(self, link: PeerLink, data: bytes) -> None:
         self.job.copied_bytes += len(data)
+        if self._pace is not None:
+            self._pace.spend(len(data), self._now_seconds)
         link.send(data)
 
     def _expect(self, request: bytes) -> Steps:

@@ -83,6 +83,8 @@ class Job:
     """The size of the writes that wait to be sent."""
     credentials: tuple[bytes, ...] = ()
     """The user and password for the target, if the operator gave any."""
+    rate: int = 0
+    """The limit on an export's bytes per second, or 0."""
     on_ended: Callable[[Job], None] | None = None
     may_retry: bool = False
     """Whether the target tries again after a failure that may pass, as it does for CLUSTER MIGRATION."""
@@ -129,7 +131,7 @@ class Job:
         return ". ".join(filter(None, (self.message, self.obstacle, self.disk_obstacle))).encode()
 
     def valkey_status(self) -> Reply:
-        """An entry of CLUSTER GETSLOTMIGRATIONS. The last four fields are Shoal's."""
+        """An entry of CLUSTER GETSLOTMIGRATIONS. The last five fields are Shoal's."""
         return {
             b"name": self.name.encode(),
             b"operation": b"EXPORT" if self.is_export else b"IMPORT",
@@ -144,6 +146,7 @@ class Job:
             b"cow_size": 0,
             b"remaining_repl_size": self.buffered_bytes,
             b"total_keys": self.total_keys,
+            b"total_bytes": self.total_bytes,
             b"copied_keys": self.copied_keys,
             b"copied_bytes": self.copied_bytes,
             b"error_code": b"" if self.error_code is None else self.error_code.value.encode(),

@@ -132,11 +132,12 @@ class SlotMigrations:
                 raise CommandError(f"ERR I am already migrating slot {next(slots_of(job.slots & slots))}.")
 
     def start_export(
-        self, slots: int, target: Node, *, name: str = "", credentials: tuple[bytes, ...] = ()
+        self, slots: int, target: Node, *, name: str = "", credentials: tuple[bytes, ...] = (), rate: int = 0
     ) -> Job:
         """Start to send slots to `target`, for an operator, the layout controller or the target itself."""
         job = self._add_job(name, slots, target.id, is_export=True)
         job.credentials = credentials
+        job.rate = rate
         exporter = Exporter(self._context, self.journal, self.links, self._propagation, job, target)
         self._exporters[job] = exporter
         self._observe_writes()

@@ -37,7 +37,7 @@ def migrations_of(session: ServerSession) -> SlotMigrations:
 
 
 def cluster_migrateslots(session: ServerSession, *args: bytes) -> Reply:
-    """Start exports, each given as `SLOTSRANGE first last ... NODE id [AUTH user password]`.
+    """Start exports, each given as `SLOTSRANGE first last ... NODE id [AUTH user password] [RATE bytes]`.
 
     All are checked first, so that either all start or none.
     """
@@ -53,12 +53,13 @@ def cluster_migrateslots(session: ServerSession, *args: bytes) -> Reply:
             raise CommandError("ERR Slot ranges in migrations overlap")
         if len(rest) < 2 or _keyword(rest[0]) != b"NODE":
             raise CommandError(SYNTAX_ERROR)
-        has_credentials = len(rest) >= 5 and rest[2].upper() == b"AUTH"
-        wanted.append((slots, find_target(view, rest[1]), rest[3:5] if has_credentials else ()))
+        target = find_target(view, rest[1])
+        credentials, rest = _take_option(rest[2:], b"AUTH", 2)
+        rate, rest = _take_option(rest, b"RATE", 1)
+        wanted.append((slots, target, credentials, _parse_rate(*rate) if rate else 0))
         named_slots |= slots
-        rest = rest[5 if has_credentials else 2 :]
-    for slots, target, credentials in wanted:
-        migrations.start_export(slots, target, credentials=credentials)
+    for slots, target, credentials, limit in wanted:
+        migrations.start_export(slots, target, credentials=credentials, rate=limit)
     return OK
 
 
@@ -136,6 +137,22 @@ def _select_jobs(migrations: SlotMigrations, args: Sequence[bytes]) -> list[Job]
 def _keyword(arg: bytes) -> bytes:
     """Return a keyword in upper case, without the trailing NUL that valkey-cli 9.1 sends after SLOTSRANGE."""
     return arg.upper().removesuffix(b"\0")
+
+
+def _take_option(
+    args: tuple[bytes, ...], name: bytes, length: int
+) -> tuple[tuple[bytes, ...], tuple[bytes, ...]]:
+    """Return the values of a leading option, or none if it is absent, and the remaining arguments."""
+    if len(args) > length and args[0].upper() == name:
+        return args[1 : length + 1], args[length + 1 :]
+    return (), args
+
+
+def _parse_rate(arg: bytes) -> int:
+    rate = parse_integer(arg)
+    if rate is None or rate < 1:
+        raise CommandError("ERR RATE must be a positive number of bytes per second")
+    return rate
 
 
 def take_ranges(args: tuple[bytes, ...]) -> tuple[int, tuple[bytes, ...]]:

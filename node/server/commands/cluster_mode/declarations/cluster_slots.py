@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from shoal.node.commands.origins import ONLY_VALKEY, Origin, opt_in
+from shoal.node.commands.origins import ONLY_SHOAL, ONLY_VALKEY, Origin, opt_in
 from shoal.node.commands.registry import command
 from shoal.node.commands.spec import (
     Arg,
@@ -129,6 +129,7 @@ command(
                 origin=ONLY_VALKEY,
                 arguments=(Arg("username"), Arg("password")),
             ),
+            Arg("bytes-per-second", "integer", token="RATE", optional=True, origin=ONLY_SHOAL),
             multiple=True,
         ),
     ),
