@@ -19,6 +19,7 @@ from shoal.cli.network.replies import Reply
 from shoal.cli.tasks import for_each
 from shoal.cli.topology.discovery import Cluster, expect_list
 from shoal.cli.topology.info_fields import parse_info
+from shoal.cli.topology.move_progress import Progress, extrapolate
 from shoal.cli.topology.views import LiveNode, NodeEntry, Topology, parse_slot_ranges
 from shoal.support.error_codes import ErrorCode, parse_code
 from shoal.support.error_texts import code_of_migration_failure
@@ -50,6 +51,29 @@ class Migration:
     copied_bytes: int
     error_code: ErrorCode | None = None
     """Why it has failed, if it has."""
+    total_keys: int = 0
+    total_bytes: int = 0
+    """The memory of the slots at the start."""
+    buffered_bytes: int = 0
+    """The size of the writes that wait to be sent."""
+    seconds: int = 0
+    """How long it has been in its state."""
+
+    @property
+    def progress(self) -> Progress | None:
+        """How far it has come, if its source reports that.
+
+        Keys usually take more memory than they need in transit. So those so far show the size of the rest,
+        unless only a large value is left.
+        """
+        if not self.total_bytes:
+            return None
+        if self.state not in ("snapshotting", "receiving-snapshot"):
+            return extrapolate(self.copied_bytes, self.copied_bytes + self.buffered_bytes, 0)
+        total = self.total_bytes
+        if 0 < self.copied_keys < self.total_keys:
+            total = min(total, self.copied_bytes * self.total_keys // self.copied_keys)
+        return extrapolate(self.copied_bytes, total, self.seconds)
 
     @property
     def has_succeeded(self) -> bool:
@@ -106,6 +130,10 @@ def parse_migration(entry: list[Reply]) -> Migration:
         copied_keys=number(b"copied_keys"),
         copied_bytes=number(b"copied_bytes"),
         error_code=code,
+        total_keys=number(b"total_keys"),
+        total_bytes=number(b"total_bytes"),
+        buffered_bytes=number(b"remaining_repl_size"),
+        seconds=number(b"last_ack_time") - number(b"last_update_time"),
     )
 
 
@@ -120,9 +148,10 @@ async def running_migrations(cluster: Cluster) -> list[Migration]:
         return [] if dialect is None else await read_migrations(node, dialect)
 
     lists = await for_each([cluster.connection(node.id) for node in cluster.view.primaries], read)
-    # Both ends list a migration. The one with an error message sorts last, and is kept.
+    # Both ends list a migration. The one with an error message, or else with more figures, sorts last.
     running = sorted(
-        (each for found in lists for each in found if each.is_running), key=lambda each: each.message
+        (each for found in lists for each in found if each.is_running),
+        key=lambda each: (each.message, each.total_keys),
     )
     return list({each.name: each for each in running if not _only_awaits_source(cluster.view, each)}.values())
 
