@@ -42,7 +42,7 @@ def _report_cluster(view: Topology, printer: Printer) -> None:
 
 def _report_standalone(node: StandaloneNode, printer: Printer) -> None:
     role = f"a replica of {node.primary}" if node.primary else "a primary"
-    printer.line(
+    printer.paragraph(
         f"{node.address} is a standalone server: {role}, with {count(len(node.replicas), 'replica')}."
     )
     for index, keys in node.keys.items():

@@ -8,9 +8,12 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import sys
+import textwrap
 import unicodedata
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from typing import TextIO
 
 from shoal.cli.console.passwords import PasswordFilter
@@ -25,6 +28,8 @@ _YELLOW = "\x1b[33;1m"
 _RED = "\x1b[31;1m"
 _RESET = "\x1b[0m"
 _UNSAFE_CATEGORIES = {"Cc", "Cf", "Cs", "Zl", "Zp"}
+_INDENT = "   "
+_FINAL_COMMAND = re.compile(r"(?<=: )(?:shoal|redis-cli|docker|kubectl|kill|rm) .*")
 
 
 def escape(text: str) -> str:
@@ -43,6 +48,25 @@ def _escape_character(character: str) -> str:
 def text_of(data: bytes) -> str:
     """A server's bytes as text; bytes that are not UTF-8 become `\\xNN`."""
     return data.decode("utf-8", "backslashreplace")
+
+
+def wrap(text: str, width: int) -> list[str]:
+    """Break a text between words, and indent the later rows. A final command stays whole, for pasting."""
+    if len(text) <= width:
+        return [text]
+    command = found[0] if (found := _FINAL_COMMAND.search(text)) else ""
+    rows = textwrap.wrap(
+        text.removesuffix(command),
+        width,
+        subsequent_indent=_INDENT if text.startswith((" ", "[")) else "",
+        break_long_words=False,
+        break_on_hyphens=False,
+    )
+    if command and len(rows[-1]) + 1 + len(command) <= width:
+        rows[-1] += f" {command}"
+    elif command:
+        rows.append(_INDENT + command)
+    return rows
 
 
 class Printer:
@@ -77,6 +101,14 @@ class Printer:
         return not (self.as_json or self.mimics_redis_cli)
 
     @property
+    def width(self) -> int:
+        """The columns of the terminal that a person reads, or 0."""
+        if self.is_brief:
+            with suppress(OSError):
+                return os.get_terminal_size(self.out.fileno()).columns
+        return 0
+
+    @property
     def exit_status(self) -> int:
         return 1 if self.errors else 0
 
@@ -88,8 +120,17 @@ class Printer:
             text = f"{color}{text}{_RESET}"
         self._print(text)
 
+    def paragraph(self, text: str, color: str = "") -> None:
+        """Print sentences. Unlike a `line`, they are broken between words to fit a terminal."""
+        width = self.width
+        for row in wrap(escape(self.passwords.hide(text)), width) if width else [text]:
+            self.line(row, color)
+
+    def heading(self, text: str) -> None:
+        self.line(text, _BOLD)
+
     def step(self, text: str) -> None:
-        self.line(f">>> {text}", _BOLD)
+        self.heading(f">>> {text}")
 
     def trace(self, text: str) -> None:
         """Print a step that scripts may look for, but that a person need not read."""
@@ -97,21 +138,21 @@ class Printer:
             self.step(text)
 
     def ok(self, text: str) -> None:
-        self.line(f"[OK] {text}", _GREEN)
+        self.paragraph(f"[OK] {text}", _GREEN)
 
     def result(self, text: str) -> None:
         """Print what the command has done. It is marked as OK only if nothing has failed."""
-        show = self.line if self.errors else self.ok
+        show = self.paragraph if self.errors else self.ok
         show(text)
 
     def warning(self, text: str) -> None:
         """Point out a risk or a surprise. Missing, stale, revived or evicted data is a `loss` instead."""
         self.warnings.append(text)
-        self.line(f"[WARNING] {text}", _YELLOW)
+        self.paragraph(f"[WARNING] {text}", _YELLOW)
 
     def error(self, text: str) -> None:
         self.errors.append(text)
-        self.line(f"[ERR] {text}", _RED)
+        self.paragraph(f"[ERR] {text}", _RED)
 
     def fail(self, reason: str) -> None:
         """Make the command fail without a line, because its report has shown the problem already."""
@@ -123,7 +164,7 @@ class Printer:
             self.error(text)
         elif text not in self.accepted_losses:
             self.accepted_losses.append(text)
-            self.line(f"[ACCEPTED] {text}", _YELLOW)
+            self.paragraph(f"[ACCEPTED] {text}", _YELLOW)
 
     def repeat_problems(self, step: Printer) -> None:
         """Print the new warnings, losses and errors of a step whose own report is hidden."""

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from shoal.cli.console.output import Printer, escape, refuse_unless_forced, text_of
+from shoal.cli.console.output import Printer, escape, refuse_unless_forced, text_of, wrap
 from shoal.cli.errors import CliError
 from tests.cli.conftest import shoal
 
@@ -64,3 +64,16 @@ def test_a_foreseen_loss_is_refused_unless_forced_and_then_stated() -> None:
     assert refusal.value.details == ["Wait. To accept this instead, add --force."]
     refuse_unless_forced(printer, ["A key goes."], "Wait.", force=True)
     assert (printer.exit_status, out.getvalue()) == (0, "[ACCEPTED] A key goes.\n")
+
+
+def test_a_terminal_gets_whole_words_and_a_whole_command() -> None:
+    text = "[WARNING] The node is near its cluster-node-timeout: shoal why cluster 127.0.0.1:7000"
+    assert wrap(text, 32) == [
+        "[WARNING] The node is near its",
+        "   cluster-node-timeout:",
+        "   shoal why cluster 127.0.0.1:7000",
+    ]
+    assert wrap(text, len(text)) == [text]
+    out = io.StringIO()
+    Printer(out=out).paragraph(text * 3)
+    assert out.getvalue() == f"{text * 3}\n", "a pipe gets one line"
