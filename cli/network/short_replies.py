@@ -6,13 +6,13 @@ It returns the values before that one, and their size in bytes.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from itertools import islice
 
 Scalar = bytes | int | None
 
 _LINE_END = b"\r\n"
 _MAX_INTEGER_BYTES = 20
+_LONG_RUN = 16
 _COMMON: dict[bytes, Scalar] = {b"+OK": b"OK", b"$-1": None}
 _COMMON.update((b":%d" % number, number) for number in range(-2, 1024))
 _STRING_LENGTHS = {b"$%d" % length: length for length in range(1024)}
@@ -25,35 +25,37 @@ def parse_scalars(data: bytes, at_most: int) -> tuple[list[Scalar], int]:
     if first in _COMMON and data.startswith(run := (first + _LINE_END) * repeats):
         return [_COMMON[first]] * repeats, len(run)
     lines = data.split(_LINE_END, 2 * at_most)[:-1]
-    values, used_lines = _take_scalars(iter(lines), at_most)
+    values, used_lines = _take_scalars(lines, at_most)
     return values, _size(lines[:used_lines])
 
 
 def parse_flat_arrays(data: bytes) -> tuple[list[list[Scalar]], int]:
     lines = data.split(_LINE_END)[:-1]
-    remaining = iter(lines)
     arrays = []
     used_lines = 0
-    for line in remaining:
-        if line not in _ARRAY_LENGTHS:
-            break
-        items, item_lines = _take_scalars(remaining, _ARRAY_LENGTHS[line])
-        if len(items) < _ARRAY_LENGTHS[line]:
+    while used_lines < len(lines) and (length := _ARRAY_LENGTHS.get(lines[used_lines])) is not None:
+        items, item_lines = _take_scalars(lines[used_lines + 1 : used_lines + 1 + 2 * length], length)
+        if len(items) < length:
             break
         arrays.append(items)
         used_lines += 1 + item_lines
     return arrays, _size(lines[:used_lines])
 
 
-def _take_scalars(lines: Iterator[bytes], at_most: int) -> tuple[list[Scalar], int]:
-    """Return the next values, and the number of their lines."""
+def _take_scalars(lines: list[bytes], at_most: int) -> tuple[list[Scalar], int]:
+    """Return the first values, and the number of their lines. There are at most two lines for each value."""
+    if len(lines) >= _LONG_RUN and lines[0] in _STRING_LENGTHS:  # probably all strings, such as names of keys
+        texts = lines[1::2]
+        if list(map(len, texts)) == list(map(_STRING_LENGTHS.get, lines[:-1:2])):
+            return [*texts], 2 * len(texts)
     values: list[Scalar] = []
     strings = 0
-    for line in islice(lines, at_most):
+    remaining = iter(lines)
+    for line in islice(remaining, at_most):
         if line in _COMMON:
             values.append(_COMMON[line])
         elif line in _STRING_LENGTHS:
-            string = next(lines, None)
+            string = next(remaining, None)
             if string is None or len(string) != _STRING_LENGTHS[line]:
                 break
             values.append(string)
