@@ -13,6 +13,7 @@ Start with running.py. It parses the options with arguments.py, and runs the com
 - `supervisor`: ports, launching and control of local nodes, for all of the above.
 - `repair`, `planning`, `migration`: repairing slots, choosing which to move, and moving them.
 - `observe`, `diagnosis`, `live`: watching a cluster, explaining it, and showing it.
+- `sizes`: finding the shards, slots, keys and prefixes that take the memory.
 - `settings`: comparing and copying the users, functions and directives of nodes.
 - `values`: reading values, so that those of two servers can be compared.
 - `topology`: discovering, checking and forming a cluster.

@@ -1,4 +1,4 @@
-"""`shoal top`: the live view in a terminal."""
+"""`shoal top`: the live view in a terminal, or one report of what is large."""
 
 from __future__ import annotations
 
@@ -20,9 +20,18 @@ from shoal.cli.live.selection import Selection
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Credentials
 from shoal.cli.observe.traffic import ROUNDS_PER_SWEEP
+from shoal.cli.sizes.display import print_sizes
+from shoal.cli.sizes.survey import SAMPLE_SECONDS, survey_sizes
 from shoal.cli.tasks import first_of
 
 _REPORT_WIDTH = 120
+
+
+async def run_sizes(seed: Address, credentials: Credentials, printer: Printer, *, exact: bool) -> None:
+    """Print what takes the memory. Fails if a primary cannot be measured."""
+    sizes = await survey_sizes(seed, credentials, seconds=inf if exact else SAMPLE_SECONDS)
+    print_sizes(sizes, printer)
+    printer.document(asdict(sizes))
 
 
 async def run_top(seed: Address, credentials: Credentials, printer: Printer) -> None:

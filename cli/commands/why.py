@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Sequence
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from math import inf
 from pathlib import Path
 
@@ -26,6 +27,7 @@ from shoal.cli.observe.cluster_poll import ClusterPoll
 from shoal.cli.observe.databases import database_rows
 from shoal.cli.observe.observer import Observer
 from shoal.cli.observe.wording import EventRow, describe_event, is_detail
+from shoal.cli.sizes.single import Measured, measure_key, measure_slot
 from shoal.cli.topology.health import with_names
 from shoal.cli.topology.liveness import remedy_for_refusal
 from shoal.cli.topology.names import NodeNames
@@ -60,6 +62,9 @@ async def run_why(
     elif poll.is_cluster and names_unlisted_node(poll, text, kind):
         text = await NodeNames(seed, credentials).translate(text)
     subject = find_subject(poll, text, kind, database, observer.seed_node)
+    measured = await _measure(poll, credentials, subject, text, database)
+    if measured is not None:
+        subject = replace(subject, facts=[*subject.facts, measured.fact])
     relevant = [finding for finding in findings if subject.is_affected(finding, poll)]
     problems = [finding for finding in relevant if not finding.is_warning]
     cautions = [finding for finding in relevant if finding.is_warning]
@@ -90,6 +95,7 @@ async def run_why(
         {
             "subject": subject.kind,
             "facts": [*subject.facts, *subject.notes],
+            "bytes": measured.bytes if measured else None,
             "databases": [asdict(row) for row in database_rows(poll) if subject.slots >> row.slot & 1],
             "command": action.command if action else "",
             "loses_data": action is not None and action.loses_data,
@@ -99,6 +105,22 @@ async def run_why(
         }
     )
     return 1 if problems else 0
+
+
+async def _measure(
+    poll: ClusterPoll, credentials: Credentials, subject: Subject, text: str, database: int
+) -> Measured | None:
+    """Measure a slot, a database or a key, unless that would have to wait for a node that is down."""
+    if subject.kind not in ("slot", "database", "key"):
+        return None
+    slot = subject.slots.bit_length() - 1
+    owner = poll.owner_of(slot) if poll.is_cluster else next(iter(poll.primaries), None)
+    if owner is None or owner.report is None:
+        return None
+    address = owner.report.node.address
+    if subject.kind == "key":
+        return await measure_key(address, credentials, os.fsencode(text), database)
+    return await measure_slot(address, credentials, slot)
 
 
 def _with_local_causes(
@@ -117,9 +139,9 @@ def _with_local_causes(
 def _print_facts(subject: Subject, view: Topology, printer: Printer) -> None:
     for fact in subject.facts:
         if fact not in subject.details:
-            printer.line(with_names(fact, view, printer))
+            printer.paragraph(with_names(fact, view, printer))
     for note in subject.notes:
-        printer.line(note)
+        printer.paragraph(note)
 
 
 def _print_events(rows: Sequence[EventRow], printer: Printer) -> None:
@@ -127,7 +149,7 @@ def _print_events(rows: Sequence[EventRow], printer: Printer) -> None:
         printer.line()
         printer.step("Recent events")
     for row in rows:
-        printer.line(str(row))
+        printer.paragraph(str(row))
 
 
 def _print_findings(
@@ -145,17 +167,17 @@ def _print_findings(
             printer.line()
         _print_summary(finding, view, printer)
         for line in (*finding.evidence, f"What to do: {finding.advice}"):
-            printer.line(f"   {line}")
+            printer.paragraph(f"   {line}")
         if finding.safe_command:
             _print_command(finding.safe_command, printer)
         if finding.safe_command and finding.last_resort is not None and finding.last_resort.keeps_writes:
-            printer.line(f"   {finding.last_resort.warning}:")
+            printer.paragraph(f"   {finding.last_resort.warning}:")
             _print_command(finding.last_resort.command, printer)
     if action is not None and action.last_resort is not None and action.loses_data:
         if action is not causes[-1]:
             printer.line()
             printer.step(f"Last resort for: {action.summary}")
-        printer.line(f"   {action.last_resort.warning}:")
+        printer.paragraph(f"   {action.last_resort.warning}:")
         printer.line(f"      {action.command}")
     if symptoms := [each for each in findings if each not in causes]:
         printer.line()

@@ -48,15 +48,27 @@ class Dashboard(Command):
 
 class Top(Command):
     name = "top"
-    summary = "watch nodes, latency, hot keys and events in the terminal"
-    examples = "  shoal top\n  shoal top 10.0.0.1:7000 --json        one report"
+    summary = "watch nodes, hot keys and events, or find what is large"
+    examples = (
+        "  shoal top\n"
+        "  shoal top 10.0.0.1:7000 --json        one report\n"
+        "  shoal top --sizes                     what takes the memory?"
+    )
 
     def add_options(self, parser: ArgumentParser) -> None:
+        parser.add_argument(
+            "--sizes", action="store_true", help="rank shards, slots, keys and prefixes by memory, and exit"
+        )
+        parser.add_argument(
+            "--exact", action="store_true", help="like --sizes, but measure every key instead of a sample"
+        )
         add_seed(parser)
 
     def bind(self, options: Namespace, credentials: Credentials, printer: Printer) -> Work:
-        from shoal.cli.commands.top import run_top
+        from shoal.cli.commands.top import run_sizes, run_top
 
+        if options.sizes or options.exact:
+            return bind_options(run_sizes, options, options.seed, credentials, printer)
         return bind_options(run_top, options, options.seed, credentials, printer)
 
 

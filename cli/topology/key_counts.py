@@ -5,7 +5,10 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Mapping, Sequence
 
+from shoal.cli.errors import ReplyError
 from shoal.cli.network.client import Client
+from shoal.cli.network.command_table import CommandTable
+from shoal.cli.network.replies import Reply
 from shoal.cli.tasks import for_each
 from shoal.cli.topology.databases import keys_by_home_slot
 from shoal.cli.topology.discovery import Cluster, expect_integer, expect_list, expect_ok, expect_text
@@ -14,6 +17,8 @@ from shoal.cli.topology.views import LiveNode
 from shoal.cluster.slots import SLOT_COUNT, key_slot, slot_ranges
 
 _COUNT_AT_ONCE = 2048
+_STATISTICS_AT_ONCE = 512
+"""Other clients wait while a node builds the reply."""
 _MEASURE_AT_ONCE = 128
 _SAMPLES_PER_SLOT = 8
 
@@ -70,8 +75,8 @@ async def bytes_to_move(cluster: Cluster, node_id: str, slots: Sequence[int]) ->
 async def read_slot_statistic(node: Client, slots: Sequence[int], metric: bytes) -> list[int] | None:
     """Read a metric of CLUSTER SLOT-STATS for each slot, or return None if the node does not report it."""
     values: dict[int, int] = {}
-    for start in range(0, len(slots), _COUNT_AT_ONCE):
-        ranges = slot_ranges(sorted(slots[start : start + _COUNT_AT_ONCE]))
+    for start in range(0, len(slots), _STATISTICS_AT_ONCE):
+        ranges = slot_ranges(sorted(slots[start : start + _STATISTICS_AT_ONCE]))
         for reply in await node.call_many(
             [("CLUSTER", "SLOT-STATS", "SLOTSRANGE", *each) for each in ranges]
         ):
@@ -94,17 +99,28 @@ async def _sampled_bytes(node: Client, slots: Sequence[int]) -> list[int]:
     sizes = dict.fromkeys(slots, 0)
     for start in range(0, len(occupied), _MEASURE_AT_ONCE):
         group = occupied[start : start + _MEASURE_AT_ONCE]
-        listed = await node.call_many(
-            [("CLUSTER", "GETKEYSINSLOT", slot, _SAMPLES_PER_SLOT) for slot in group]
-        )
-        samples = [
-            [key for key in expect_list(keys, "listing keys") if isinstance(key, bytes)] for keys in listed
-        ]
-        usages = iter(await node.call_many([("MEMORY", "USAGE", key) for keys in samples for key in keys]))
+        samples = await list_keys(node, group, _SAMPLES_PER_SLOT)
+        usages = iter(await measure_keys(node, [key for keys in samples for key in keys]))
         for slot, keys in zip(group, samples, strict=True):
-            sampled = sum(expect_integer(next(usages) or 0, "measuring a key") for _ in keys)
-            sizes[slot] = sampled * counts[slot] // max(len(keys), 1)
+            sizes[slot] = sum(next(usages) for _ in keys) * counts[slot] // max(len(keys), 1)
     return list(sizes.values())
+
+
+async def list_keys(node: Client, slots: Sequence[int], limit: int) -> list[list[bytes]]:
+    """List up to `limit` keys of each slot. Raises ReplyError if the node refuses."""
+    listed = await node.call_many([("CLUSTER", "GETKEYSINSLOT", slot, limit) for slot in slots])
+    return [[key for key in expect_list(keys, "listing keys") if isinstance(key, bytes)] for keys in listed]
+
+
+async def measure_keys(node: Client, keys: list[bytes]) -> list[int]:
+    """Return the bytes of each key, or 0 if it is no longer there. Raises ReplyError if the node refuses."""
+    replies = await node.call_many(CommandTable(len(keys), (b"MEMORY", b"USAGE", keys)))
+    return [reply if isinstance(reply, int) and reply >= 0 else _size_of_absent(reply) for reply in replies]
+
+
+def _size_of_absent(reply: Reply) -> int:
+    has_moved = isinstance(reply, ReplyError) and reply.code in ("MOVED", "ASK")
+    return 0 if reply is None or has_moved else max(expect_integer(reply, "measuring a key"), 0)
 
 
 async def count_everywhere(cluster: Cluster, slots: Sequence[int]) -> KeyCounts:
