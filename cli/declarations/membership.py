@@ -191,7 +191,8 @@ class Failover(Command):
         options.node = str(given.addresses[0])
 
     def bind(self, options: Namespace, credentials: Credentials, printer: Printer) -> Work:
-        from shoal.cli.commands.failover import Mode, run_failover
+        from shoal.cli.commands.failover import run_failover
+        from shoal.cli.topology.promotion import Mode
 
         mode = Mode.NORMAL
         if options.force:

@@ -8,6 +8,7 @@
 - health.py: redis-cli's checks of the slot map, and their output. The rules are in `diagnosis`.
 - conditions.py, remedies.py: problems that nodes report in INFO, and what helps.
 - slot_plans.py, replicas.py: which slots and which role a new node should get.
+- promotion.py: manual failovers.
 - planned.py: the topology after a change.
 - creation.py: joining nodes with CLUSTER MEET.
 - databases.py, single_shard.py: what clients without cluster support need.
