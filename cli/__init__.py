@@ -9,6 +9,7 @@ Start with running.py. It parses the options with arguments.py, and runs the com
 - `throwaway`: `shoal run`.
 - `exploring`: rerunning an application's tests with faults, for the plugin and `shoal run`.
 - `torture`: testing a cluster under faults.
+- `rolling`: restarting all nodes in turn.
 - `local`: the processes and files of `shoal up`.
 - `supervisor`: ports, launching and control of local nodes, for all of the above.
 - `repair`, `planning`, `migration`: repairing slots, choosing which to move, and moving them.

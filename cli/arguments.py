@@ -30,7 +30,7 @@ run servers on this machine:
   down        stop it, and keep its data
   scale       add or remove shards and replicas
   kill        crash one node; also stop, pause and resume
-  restart     start one node again
+  restart     restart one node, or all in turn
   logs        show the nodes' logs
   run         run a command with a throwaway server
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from contextlib import suppress
-from dataclasses import replace
+from functools import partial
 from pathlib import Path
 
 from shoal.cli.console.output import Printer
@@ -13,11 +13,12 @@ from shoal.cli.local.membership import claimants_of, read_membership, shard_peer
 from shoal.cli.local.nodes import kill_processes, stop_processes
 from shoal.cli.local.other_servers import container_advice
 from shoal.cli.local.ports import node_at, require_free_ports
-from shoal.cli.local.single_nodes import configured_password, require_restartable, start_node
+from shoal.cli.local.single_nodes import require_restartable, start_node, with_configured_password
 from shoal.cli.local.state import LocalCluster, locked, node_directory, require_state
 from shoal.cli.local.unsaved import require_aofs_in_use
 from shoal.cli.network.addresses import LOCAL_HOST, Address
 from shoal.cli.network.client import Credentials, connected, resolve
+from shoal.cli.rolling.handover import role_kept
 from shoal.cli.supervisor import signals
 from shoal.cli.tasks import until
 from shoal.cli.topology.discovery import read_node
@@ -97,6 +98,19 @@ def _node_of_database(action: str, directory: Path, cluster: LocalCluster, datab
 async def _restart(
     directory: Path, cluster: LocalCluster, port: int, credentials: Credentials, printer: Printer
 ) -> ProcessIdentity:
+    """Restart a node. A primary hands over first, and then gets its role back."""
+    require_restartable(cluster)
+    restart = partial(restart_process, directory, cluster, port, credentials, printer)
+    if cluster.standalone or not _is_running(cluster, port) or not node_directory(directory, port).exists():
+        return await restart()
+    login = with_configured_password(credentials, directory, port)
+    async with role_kept(Address(cluster.host, port), login, printer):
+        return await restart()
+
+
+async def restart_process(
+    directory: Path, cluster: LocalCluster, port: int, credentials: Credentials, printer: Printer
+) -> ProcessIdentity:
     """Stop a node if it runs, and start it again. If its files are gone, an empty node replaces it."""
     require_restartable(cluster)
     process = cluster.process_of(port)
@@ -138,8 +152,7 @@ async def _stop(
     directory: Path, cluster: LocalCluster, port: int, credentials: Credentials, printer: Printer
 ) -> None:
     if not cluster.standalone and _is_running(cluster, port):
-        password = credentials.password or configured_password(directory, port)
-        await _hand_over(Address(cluster.host, port), replace(credentials, password=password))
+        await _hand_over(Address(cluster.host, port), with_configured_password(credentials, directory, port))
     if await stop_processes(directory, [cluster.process_of(port)]):
         printer.error("The node neither stopped nor saved data, and was killed. Unsaved writes are lost.")
 

@@ -19,6 +19,7 @@ from shoal.cli.console.argument_values import (
     port,
     port_or_zero,
     positive,
+    positive_seconds,
 )
 from shoal.cli.console.output import Printer, escape
 from shoal.cli.console.terminal import print_stderr
@@ -38,6 +39,9 @@ from shoal.cli.network.addresses import LOCAL_HOST, Address
 if TYPE_CHECKING:
     from shoal.cli.local.inventory import LocalServer
     from shoal.cli.network.client import Credentials
+
+_HEALTH_SECONDS = 60
+_NEEDS_COMMAND = "For any other cluster, add a command such as: --command 'docker compose restart'"
 
 
 class Up(Command):
@@ -369,7 +373,7 @@ class Logs(Command):
 
 
 class OnNode(Command):
-    """`shoal stop`, `kill`, `pause`, `resume` or `restart`, which all have the same options."""
+    """A command for one local node, such as `shoal stop`."""
 
     reads_database = True
 
@@ -399,12 +403,78 @@ class OnNode(Command):
         return bind_options(run_on_node, options, self.name, options.dir, options.node, credentials, printer)
 
 
+class Restart(OnNode):
+    def __init__(self) -> None:
+        super().__init__("restart", "restart one local node, or all nodes of any cluster in turn")
+        self.examples = (
+            "  shoal restart 7001                     a primary hands over, and gets its role back\n"
+            "  shoal restart --all                    the nodes of shoal up, with this tool's version\n"
+            "  shoal restart 7000 --all --command 'docker compose restart'\n"
+            "  shoal restart 10.0.0.1:6379 --all --command 'ssh {host} systemctl restart shoal'"
+        )
+
+    def add_options(self, parser: ArgumentParser) -> None:
+        add = parser.add_argument
+        add(
+            "seeds",
+            nargs="*",
+            action=SeedAction,
+            metavar="NODE",
+            help="port or address of the node, or the URL of a database for its primary; any for --all",
+        )
+        add("--all", action="store_true", help="restart all nodes, one at a time, and keep their roles")
+        add(
+            "--command",
+            dest="restart_command",
+            metavar="COMMAND",
+            help="restarts one node that shoal up did not start; gets the node's name or address as its last "
+            "argument, or in place of {name}, {address}, {host}, {port} or {id}",
+        )
+        add(
+            "--seconds",
+            type=positive_seconds,
+            default=_HEALTH_SECONDS,
+            help=f"how long a node may take to be healthy, besides loading (default {_HEALTH_SECONDS})",
+        )
+        add("--dry-run", action="store_true", help="show the order of the nodes, change nothing")
+        add_force(parser, "also restart a primary that has neither a replica nor files, and lose its keys")
+        add("--dir", type=path_name, help="the --dir of shoal up, if it had one")
+
+    def prepare(self, options: Namespace) -> None:
+        has_command = options.restart_command is not None
+        if not options.all:
+            if has_command or options.dry_run or options.force or options.seconds != _HEALTH_SECONDS:
+                raise CliError("--command, --seconds, --dry-run and --force need --all")
+            if len(options.seeds) != 1:
+                raise CliError("give one node, or --all")
+            (options.node,) = vars(options).pop("seeds")
+            super().prepare(options)
+        elif has_command and options.dir:
+            raise CliError("--dir is for the nodes of shoal up, which need no --command")
+        elif not has_command:
+            seeds = vars(options).pop("seeds")
+            options.host, options.port = (seeds[0].host, seeds[0].port) if seeds else (None, None)
+            with _adding_advice(lambda: [_NEEDS_COMMAND]):
+                options.dir = _choose_directory(options)
+
+    def bind(self, options: Namespace, credentials: Credentials, printer: Printer) -> Work:
+        if not options.all:
+            return super().bind(options, credentials, printer)
+        from shoal.cli.commands.restart import run_local_restart, run_restart_by_command
+
+        if (command := options.restart_command) is None:
+            return bind_options(run_local_restart, options, options.dir, credentials, printer)
+        return bind_options(
+            run_restart_by_command, options, options.seed, credentials, printer, command=command
+        )
+
+
 NODE_COMMANDS = (
     OnNode("stop", "shut down one node of a local cluster"),
     OnNode("kill", "crash one node of a local cluster, without saving"),
     OnNode("pause", "make one node of a local cluster hang"),
     OnNode("resume", "end the pause of a node"),
-    OnNode("restart", "start one node of a local cluster again, after stopping it if it runs"),
+    Restart(),
 )
 
 

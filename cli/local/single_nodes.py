@@ -104,6 +104,11 @@ def configured_password(directory: Path, port: int) -> str | None:
     return values.get("requirepass") or None
 
 
+def with_configured_password(credentials: Credentials, directory: Path, port: int) -> Credentials:
+    """Complete a login without a password, so that the owner of the files needs none to restart a node."""
+    return replace(credentials, password=credentials.password or configured_password(directory, port))
+
+
 def unused_port(directory: Path, cluster: LocalCluster) -> int:
     """The lowest port after the first one that a new node can have."""
     first = cluster.ports[0]

@@ -85,7 +85,7 @@ async def _when_started(
             await wait_until_ready(links, progress)
 
     async def fail_when_stalled() -> None:
-        await _until_stalled(addresses, credentials, printer, progress)
+        await until_stalled(addresses, credentials, printer, progress, START_TIMEOUT)
         raise NotReadyError(
             f"the {cluster.kind} made no progress for {START_TIMEOUT:g} seconds; see shoal logs",
             await why_not_ready(addresses, credentials) if links else ["not all nodes accept connections"],
@@ -96,10 +96,14 @@ async def _when_started(
         yield links
 
 
-async def _until_stalled(
-    addresses: Sequence[Address], credentials: Credentials, printer: Printer, progress: Progress
+async def until_stalled(
+    addresses: Sequence[Address],
+    credentials: Credentials,
+    printer: Printer,
+    progress: Progress,
+    seconds: float,
 ) -> None:
-    """Return after `START_TIMEOUT` without progress. Loading or copying data counts as progress too."""
+    """Return after `seconds` without progress. Loading or copying data counts as progress too."""
     furthest: Counter[tuple[Address, str]] = Counter()  # so a sync that keeps starting over is no progress
 
     async def has_advanced(address: Address) -> bool:
@@ -115,9 +119,9 @@ async def _until_stalled(
         return info.get("loading") == "1" or furthest.total() > before
 
     has_said = False
-    with progress.move_on_if_stalled(START_TIMEOUT):
+    with progress.move_on_if_stalled(seconds):
         while True:
-            await trio.sleep(START_TIMEOUT / _PROGRESS_CHECKS)
+            await trio.sleep(seconds / _PROGRESS_CHECKS)
             if any(await for_each(addresses, has_advanced)):
                 if not has_said:
                     printer.step("Waiting for the nodes to load or copy their data")

@@ -15,6 +15,7 @@ from shoal.cli.supervisor.launcher_cache import LAUNCHER_CACHE
 __all__ = ["Child", "Launch", "is_shoal", "own_server", "spawn"]
 
 Child = subprocess.Popen[bytes] | ForkedNode
+_AS_MODULE = ["-m", "shoal.node.runtime.main"]
 
 
 def own_server() -> list[str]:
@@ -22,12 +23,12 @@ def own_server() -> list[str]:
     sibling = Path(sys.executable).with_name("shoal-server")
     if sibling.exists():
         return [str(sibling)]
-    return [sys.executable, "-m", "shoal.node.runtime.main"]
+    return [sys.executable, *_AS_MODULE]
 
 
 def is_shoal(program: Sequence[str]) -> bool:
     """Whether a command runs Shoal's server, of any installation."""
-    return list(program) == own_server() or Path(program[0]).name == "shoal-server"
+    return list(program[1:]) == _AS_MODULE or Path(program[0]).name == "shoal-server"
 
 
 def spawn(

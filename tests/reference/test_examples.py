@@ -61,7 +61,7 @@ def steps(place: Place, page: str, *headings: str) -> list[tuple[str, str]]:
 
 def test_the_commands_for_a_running_cluster(place: Place) -> None:
     versions, _install, backup, check, promote, role = steps(
-        place, "operations/upgrades.md", "Prepare", "Upgrade without downtime"
+        place, "operations/upgrades.md", "Prepare", "Upgrade without downtime", "By hand"
     )
     for step in (versions, backup, check, promote):
         run(place, *step)

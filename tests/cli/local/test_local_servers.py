@@ -182,6 +182,6 @@ async def test_a_start_waits_as_long_as_data_arrives(field, values, seconds, aut
     monkeypatch.setattr(startup, "connected", lambda *arguments: nullcontext())
     monkeypatch.setattr(startup, "read_info", read_info)
     printer = Printer(out=io.StringIO())
-    await startup._until_stalled([Address(HOST, 1)], Credentials(), printer, startup.Progress())
+    await startup.until_stalled([Address(HOST, 1)], Credentials(), printer, startup.Progress(), 40)
     assert trio.current_time() == seconds
     assert printer.out.getvalue().count("Waiting") == bool(values)

@@ -129,9 +129,9 @@ def test_a_primary_hands_over_before_it_is_stopped_or_restarted(local):
     url, _ = start(local, "--detach", "--primaries", 2)
     assert call(url, "SET", "key", "value")
     assert local.address(1) in succeeds("restart", url)
-    assert local.address(3) in succeeds("stop", url)
-    assert call(url, "GET", "key") == "value"
     assert local.address(1) in succeeds("stop", url)
+    assert call(url, "GET", "key") == "value"
+    assert local.address(3) in succeeds("stop", url)
 
 
 def test_a_handover_keeps_the_options_for_sigterm(local):

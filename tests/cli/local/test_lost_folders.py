@@ -211,7 +211,7 @@ def test_restart_keeps_a_node_without_a_folder_until_a_peer_can_save_its_keys(lo
 
 def test_a_stalled_cluster_is_explained_and_keeps_running(local, monkeypatch):
     fill_and_stop(local, *ONE_SHARD)
-    monkeypatch.setattr("shoal.cli.local.startup._until_stalled", stall_once_all_answer)
+    monkeypatch.setattr("shoal.cli.local.startup.until_stalled", stall_once_all_answer)
     for options in (("--detach", "--", "--masteruser", "nobody", "--masterauth", "wrong"), ("--ensure",)):
         failed = local.run("up", *options)
         assert (failed.status, "made no progress" in failed.err) == (1, True)

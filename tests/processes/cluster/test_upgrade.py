@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import signal
 from collections.abc import Iterator, Sequence
 
 import pytest
 
+from shoal import __version__
+from shoal.cli.local.state import require_state
 from shoal.cluster.slots import key_slot
 from tests.processes.cluster.upgrading import (
     FILES,
@@ -17,9 +20,11 @@ from tests.processes.cluster.upgrading import (
     restart,
 )
 from tests.processes.cluster.write_load import DURABLE, connect, writing
-from tests.processes.fleet import has_layout, is_formed, migrate_slots, owner_of, running_fleet
+from tests.processes.fleet import has_layout, migrate_slots, owner_of, running_fleet
+from tests.processes.launcher import TOOL, run
 from tests.processes.nodes import SHOAL, Node, wait_until
 from tests.processes.releases import PREVIOUS, installed
+from tests.support.ports import free_ports
 
 pytestmark = pytest.mark.processes
 
@@ -89,23 +94,27 @@ def test_a_node_asks_for_a_full_stop_if_the_others_are_too_old_and_no_write_is_l
         check_full_stop(nodes)
 
 
-def test_a_default_cluster_is_upgraded_under_writes_without_a_forced_command(tmp_path, released):
-    def upgrade(node: Node) -> None:
-        wait_until(lambda: node.info()["role"] == "slave" and is_formed(nodes), "it is a replica")
-        restart(node, SHOAL)
-        wait_until(lambda: is_formed(nodes), "it has synced")
-        count = len(acknowledged)
-        wait_until(lambda: len(acknowledged) > count + 20, "the writes go on")
+def test_one_command_upgrades_a_cluster_of_shoal_up_under_writes(tmp_path, released):
+    def roles() -> list[str]:
+        return [node.info()["role"] for node in nodes]
 
-    with released_cluster(tmp_path, released, *FILES["snapshot"]) as nodes:
+    nodes = [Node(tmp_path, port) for port in free_ports(6)]
+    folder = tmp_path / "cluster"
+    released_tool = (*released[: -len(SHOAL)], *TOOL)
+    try:
+        up = run([*released_tool, "up", "--detach", "--dir", str(folder), "--port", str(nodes[0].port)])
+        assert up.returncode == 0, up.stderr
         assert {node.info()["shoal_version"] for node in nodes} == {f"{PREVIOUS}.0"}
         fill(nodes)
+        before = roles()
         with writing(nodes) as acknowledged:
-            for replica in nodes[3:]:
-                upgrade(replica)
-            for primary, replica in zip(nodes[:3], nodes[3:], strict=True):
-                replica.ask("CLUSTER", "FAILOVER")
-                upgrade(primary)
+            upgrade = run([*TOOL, "restart", "--all", "--dir", str(folder)])
+            assert upgrade.returncode == 0, upgrade.stdout + upgrade.stderr
+        assert {node.info()["shoal_version"] for node in nodes} == {__version__}
+        assert roles() == before and len(acknowledged) > 20
         assert_has_the_data(nodes)
         with connect(nodes) as client:
             assert client.mget_nonatomic(acknowledged) == [b"%d" % key for key in acknowledged]
+    finally:
+        for process in require_state(folder).processes:
+            process.signal(signal.SIGKILL)

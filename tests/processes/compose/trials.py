@@ -46,6 +46,11 @@ def connect(host: str = HOST, port: int = 7000, password: str | None = None) -> 
     )
 
 
+def read_roles() -> dict[str, str]:
+    """Map the ID of each node to that of its primary."""
+    return {fields[0]: fields[3] for fields in map(str.split, ask(7000, "CLUSTER", "NODES").splitlines())}
+
+
 class GuideTrial:
     """Follows docs/guides/compose.md while clients write, and checks the cluster between its sections."""
 
@@ -53,6 +58,7 @@ class GuideTrial:
         self._terminal = terminal
         self._writers = [Writer(name) for name in CLIENTS]
         self._acknowledged: list[str] = []
+        self._roles: dict[str, str] = {}
 
     def run(self) -> None:
         self._terminal.use_compose_file(DEPLOY / "compose.yaml")
@@ -64,6 +70,7 @@ class GuideTrial:
             "Move slots under load": self._check_reshard,
             "Kill a primary": self._check_failover,
             "Bring it back": self._check_return,
+            "Restart all nodes": self._check_rolling_restart,
             "Restart with other settings": self._check_restart,
             "Connect through the host": self._check_all_addresses,
             "Remove the shard": self._check_shrinking,
@@ -146,8 +153,13 @@ class GuideTrial:
         self._check_keys(connect())
 
     def _check_return(self) -> None:
-        """Neither the planned failover nor a second `up` loses a write."""
         self._collect_writes()
+        self._roles = read_roles()
+
+    def _check_rolling_restart(self) -> None:
+        """No write is lost in the planned failover, in the rolling restart, or in a second `up`."""
+        print("errors:", self._collect_writes())
+        assert read_roles() == self._roles
         for writer in self._writers:
             writer.stop()
         self._terminal.type(f"{UP} --no-recreate")
