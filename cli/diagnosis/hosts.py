@@ -6,9 +6,10 @@ from collections.abc import Iterator
 from math import inf
 from statistics import median_high
 
+from shoal.cli.console.wording import size
 from shoal.cli.diagnosis.finding import Finding
 from shoal.cli.observe.cluster_poll import ClusterPoll
-from shoal.cli.observe.wording import duration, size
+from shoal.cli.observe.wording import duration
 from shoal.cli.topology.conditions import CRASH_LOOP, crash_looping
 from shoal.cluster.state.history import Kind, Tag
 

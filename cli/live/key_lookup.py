@@ -5,13 +5,13 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from shoal.cli.console.output import escape, text_of
-from shoal.cli.console.wording import count
+from shoal.cli.console.wording import count, size
 from shoal.cli.errors import CliError, ReplyError
 from shoal.cli.network.client import Client, Credentials
 from shoal.cli.network.replies import Reply
 from shoal.cli.observe.cluster_poll import ClusterPoll
 from shoal.cli.observe.databases import database_rows
-from shoal.cli.observe.wording import duration, size
+from shoal.cli.observe.wording import duration
 from shoal.cli.topology.discovery import Cluster, expect_text, open_cluster
 from shoal.cluster.slots import key_slot
 

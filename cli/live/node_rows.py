@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from itertools import count
 
+from shoal.cli.console.wording import size
 from shoal.cli.diagnosis.reachability import has_wrong_address
 from shoal.cli.live.overview import NodeRow
 from shoal.cli.observe.activity import percentile
 from shoal.cli.observe.cluster_poll import ClusterPoll, Member
 from shoal.cli.observe.node_report import NodeReport
-from shoal.cli.observe.wording import duration, listing, size, slot_list
+from shoal.cli.observe.wording import duration, listing, slot_list
 from shoal.cluster.slot_sets import ranges_of
 from shoal.cluster.slots import home_slot
 

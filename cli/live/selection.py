@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass
 
+from shoal.cli.console.wording import size
 from shoal.cli.live.overview import NodeRow, Overview
-from shoal.cli.observe.wording import microseconds, rate, size
+from shoal.cli.observe.wording import microseconds, rate
 
 HELP = "q quit  ? keys  j/k select  Enter details  / key  l slow log  e events  w why"
 KEYS = {

@@ -6,11 +6,12 @@ from collections import Counter
 from collections.abc import Iterable
 from typing import NamedTuple
 
+from shoal.cli.console.wording import size
 from shoal.cli.diagnosis.reachability import has_exited
 from shoal.cli.live.workload import command_title
 from shoal.cli.observe.activity import Activity, percentile
 from shoal.cli.observe.cluster_poll import ClusterPoll, Member
-from shoal.cli.observe.wording import listing, microseconds, rate, size
+from shoal.cli.observe.wording import listing, microseconds, rate
 
 UNKNOWN = "unknown"
 

@@ -61,13 +61,6 @@ def microseconds(count: float) -> str:
     return f"{count:.0f} µs"
 
 
-def size(count: float) -> str:
-    for unit, length in (("GB", 2**30), ("MB", 2**20), ("kB", 2**10)):
-        if count >= length:
-            return f"{count / length:.1f} {unit}"
-    return f"{count:.0f} B"
-
-
 @dataclass(frozen=True, slots=True)
 class EventRow:
     """An event with addresses instead of ids. `node` is still an id."""

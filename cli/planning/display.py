@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from shoal.cli.console.output import Json, Printer
-from shoal.cli.console.wording import count
+from shoal.cli.console.wording import count, size
 from shoal.cli.errors import ReplyError
 from shoal.cli.migration.plan_runner import describe_moves
-from shoal.cli.observe.wording import microseconds, size
+from shoal.cli.observe.wording import microseconds
 from shoal.cli.planning.obstacles import explain_obstacles
 from shoal.cli.planning.proposal import Proposal
 from shoal.cli.topology.databases import moving_databases

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from shoal.cli.console.output import Printer, escape
-from shoal.cli.observe.wording import size
+from shoal.cli.console.wording import size
 from shoal.cli.sizes.ranking import KeySize, PrefixSize, Sizes
 
 _BAR_COLUMNS = 10

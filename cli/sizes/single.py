@@ -7,10 +7,10 @@ from dataclasses import dataclass
 
 import trio
 
+from shoal.cli.console.wording import size
 from shoal.cli.errors import CliError
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Credentials
-from shoal.cli.observe.wording import size
 from shoal.cli.sizes.display import describe_keys
 from shoal.cli.sizes.survey import survey_sizes
 from shoal.cli.topology.standalone import open_any
