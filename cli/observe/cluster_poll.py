@@ -45,6 +45,8 @@ class Member:
     slots: int = 0
     is_linked: bool = False
     """For a standalone server: whether its primary or a replica has a working link to it."""
+    is_overdue: bool = False
+    """Whether its next report should have come by now."""
     is_late: bool = False
     """Whether its report is too old to tell what it does now."""
     is_local: bool = False

@@ -20,10 +20,10 @@ from shoal.cli.observe.events import NodeEvent, derive_notes
 from shoal.cli.observe.node_report import NodeReport
 from shoal.cli.observe.probe import Probe
 from shoal.cli.observe.standalone import StandaloneNodes, standalone_notes
-from shoal.cli.observe.timeline import Timeline
+from shoal.cli.observe.timeline import Coverage, Timeline
 from shoal.cli.topology.endpoints import Endpoints
 from shoal.cluster.state.changes import state_changed
-from shoal.cluster.state.history import Kind, Note
+from shoal.cluster.state.history import CAPACITY, Kind, Note
 
 INTERVAL_SECONDS = 1.0
 MAX_NODES = 2000
@@ -54,6 +54,8 @@ class Observer:
         self._probes: dict[Address, Probe] = {}
         self._recorded: dict[str, NodeReport] = {}
         """By node id, the last report whose events are in the timeline."""
+        self._first_read: dict[str, float] = {}
+        """By node id, when the tool first had a report."""
         self._last_members: dict[str, Member] = {}
         self._round_started = trio.current_time()
 
@@ -113,6 +115,14 @@ class Observer:
             for event in _new_events(self._recorded.get(member.id), report):
                 self.timeline.add(member.id, event)
             self._recorded[member.id] = report
+        self._first_read = {key: self._first_read.get(key, each.time) for key, each in self._recorded.items()}
+        self.timeline.hide_old_news(
+            {
+                member.id: _coverage(report, self._first_read[member.id])
+                for member, report in self.poll.live.items()
+                if report.is_cluster and not member.is_late
+            }
+        )
 
     def _add_start(self, member: Member, report: NodeReport) -> None:
         """Add a start event, derived from the node's uptime.
@@ -162,7 +172,10 @@ class Observer:
             else self._standalone.members(results, now)
         )
         for member in members:
-            member.is_late = member.report is not None and self._probes[member.report.node.address].is_late
+            if member.report is not None:
+                probe = self._probes[member.report.node.address]
+                member.is_overdue = probe.is_overdue
+                member.is_late = probe.is_late
             member.is_local = member.announced in self._local or member.entry.address in self._local
         ages = (probe.age for probe in self._probes.values() if not probe.hangs)
         return ClusterPoll(reference, members, max(ages, default=0))
@@ -175,6 +188,14 @@ async def _read(probes: Iterable[Probe], timeout: float) -> None:
         for hangs, done in started:
             if not hangs:
                 await done.wait()
+
+
+def _coverage(report: NodeReport, first_read: float) -> Coverage:
+    """A node's own history begins at its start, unless it is full. Inferred events begin with the tool."""
+    start = first_read if report.events is None or report.started is None else report.started
+    if report.events is not None and len(report.events) >= CAPACITY:
+        start = report.events[0].last
+    return Coverage(max(start, report.started or 0), report.time, report.entries)
 
 
 def _new_events(before: NodeReport | None, after: NodeReport) -> list[NodeEvent]:

@@ -13,6 +13,7 @@ from shoal.cli.observe.requests import TIMEOUT
 
 _HANG_SECONDS = 2
 _LATE_ROUNDS = 3
+_QUICK_SECONDS = 0.4
 
 
 class Probe:
@@ -35,6 +36,13 @@ class Probe:
         self._done = trio.Event()
         self._requested_at = 0.0
         self._rounds_missed = 0
+        self._last_seconds = 0.0
+
+    @property
+    def is_overdue(self) -> bool:
+        """Whether a poll takes twice as long as the last, which over a slow network can be several rounds."""
+        waited = trio.current_time() - self._requested_at
+        return self._requested.is_set() and waited > 2 * max(self._last_seconds, _QUICK_SECONDS)
 
     @property
     def is_late(self) -> bool:
@@ -74,7 +82,8 @@ class Probe:
     def _finish(self, result: NodeReport | CliError) -> None:
         self.result = result
         self.age = self._rounds_missed
-        self.hangs = isinstance(result, CliError) and trio.current_time() - self._requested_at > _HANG_SECONDS
+        self._last_seconds = trio.current_time() - self._requested_at
+        self.hangs = isinstance(result, CliError) and self._last_seconds > _HANG_SECONDS
         self._done.set()
         self._requested = trio.Event()
         self._done = trio.Event()

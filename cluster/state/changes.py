@@ -38,6 +38,10 @@ def recovered(node: str) -> Note:
     return Note(Kind.RECOVERED, node, f"{node} answers again")
 
 
+def joined(node: str) -> Note:
+    return Note(Kind.MEMBER, node, f"{node} joined the cluster")
+
+
 def state_changed(ok: bool) -> Note:
     return Note(Kind.STATE, "", f"The cluster is {'ok' if ok else 'down'}")
 
@@ -59,7 +63,7 @@ def differences(before: Mapping[str, Outline], after: Mapping[str, Outline]) -> 
 def _node_changes(node: str, new: Outline, before: Mapping[str, Outline]) -> Iterator[Note]:
     old = before.get(node)
     if old is None:
-        yield Note(Kind.MEMBER, node, f"{node} joined the cluster")
+        yield joined(node)
         old = Outline(new.address, "", new.config_epoch, 0)
     if old.address and new.address and old.address != new.address:
         yield Note(Kind.MEMBER, node, f"{node} changed its address from {old.address} to {new.address}")

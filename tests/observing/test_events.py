@@ -18,10 +18,11 @@ from shoal.cli.network.addresses import parse_address
 from shoal.cli.network.client import Credentials
 from shoal.cli.observe.events import NodeEvent, parse_events
 from shoal.cli.observe.observer import observing
-from shoal.cli.observe.timeline import Timeline
+from shoal.cli.observe.timeline import Coverage, Timeline
 from shoal.cli.observe.traffic import ROUNDS_PER_SWEEP, SlotMeter, parse_hot_keys
 from shoal.cluster.slot_sets import ALL_SLOTS
-from shoal.cluster.state.changes import failed
+from shoal.cluster.state.changes import failed, joined
+from shoal.cluster.state.history import Kind, Note
 from tests.cli.conftest import shoal
 from tests.cli.mock_server import mock_server, nodes_reply
 from tests.observing.tools import running
@@ -119,6 +120,30 @@ def test_observers_are_merged_but_two_failures_stay_apart():
         (9, "x has failed, as reported by a, b", {"a": 1, "b": 7}),
         (13, "x has failed", {"a": 2, "b": 8}),
     ]
+
+
+def test_what_a_new_or_restarted_node_learns_is_no_event():
+    timeline, failover = Timeline(), Note(Kind.FAILOVER, "b", "b took over from a", 1)
+    for observer, note, moment in [
+        ("b", failover, 100),
+        ("a", failover, 200),
+        *(("new", joined(old), 300) for old in "ab"),
+        ("a", joined("new"), 300),
+        ("b", joined("new"), 330),  # the gossip was slow
+    ]:
+        timeline.add(observer, NodeEvent(note, moment, moment))
+
+    def shown(now, **starts):
+        timeline.hide_old_news({node: Coverage(at, now, {"a", "b", "new"}) for node, at in starts.items()})
+        return [(event.time, event.note.text) for event in timeline.events]
+
+    expected = [(100, "b took over from a"), (300, "new joined the cluster")]
+    assert shown(400, a=199, b=0, new=299) == expected
+    assert shown(600, a=500, b=500, new=299) == expected, "the restarts have not revived them"
+
+    timeline.add("a", NodeEvent(Note(Kind.ROLE, "b", "b became a primary"), 601, 601))
+    assert shown(602, a=500, b=500) == expected
+    assert len(shown(603, a=500)) == 3, "b has died before it could confirm that"
 
 
 NAMES = st.sampled_from(
