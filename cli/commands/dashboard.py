@@ -17,6 +17,8 @@ from shoal.cli.live.monitor import Monitor
 from shoal.cli.live.web import build_http_server
 from shoal.cli.network.addresses import Address, is_wildcard
 from shoal.cli.network.client import Credentials
+from shoal.cli.sizes.ranking import Sizes
+from shoal.cli.sizes.survey import survey_sizes
 
 
 async def run_dashboard(
@@ -43,12 +45,15 @@ async def run_dashboard(
             async def look_up(key: bytes) -> list[KeyRow]:
                 return await look_up_key(observer.poll, credentials, key, with_preview=is_private)
 
-            server = build_http_server(monitor, [listen.host, *names], token, look_up)
+            async def survey() -> Sizes:
+                return await survey_sizes(observer.poll.topology.seed, credentials)
+
+            server = build_http_server(monitor, [listen.host, *names], token, look_up, survey)
             nursery.start_soon(server.serve, listener)
             if not ip_address(ip).is_loopback:
                 printer.warning(
                     "The page has no login and no TLS. Anyone who reaches it sees the nodes and their "
-                    "figures. With the token in the URL, it also shows hot keys, slow commands, "
+                    "figures. With the token in the URL, it also shows hot and large keys, slow commands, "
                     "and the type, size and TTL of any key."
                 )
             url = f"http://{Address(_without_wildcard(listen.host or ip), port)}/{token}/"

@@ -13,6 +13,7 @@ from shoal.cli.observe.node_report import NodeReport
 from shoal.cluster.slots import SLOT_COUNT, home_slot, key_slot
 
 HOT_SHOWN = 6
+_UNKNOWN = "Unknown, because no primary answers."
 
 
 def _primaries(poll: ClusterPoll) -> dict[Member, NodeReport]:
@@ -59,6 +60,8 @@ def hot_keys(poll: ClusterPoll) -> list[Hot]:
 
 def slots_note(poll: ClusterPoll) -> str:
     """Say which primaries are missing from the heat map, and why."""
+    if not _primaries(poll):
+        return _UNKNOWN
     lacking = [
         member for member, report in _primaries(poll).items() if member.slots and report.slot_rates is None
     ]
@@ -68,5 +71,7 @@ def slots_note(poll: ClusterPoll) -> str:
 
 def keys_note(poll: ClusterPoll) -> str:
     """Say which primaries are missing from the hot keys, and why."""
+    if not _primaries(poll):
+        return _UNKNOWN
     lacking = [member for member, report in _primaries(poll).items() if report.hot_keys is None]
     return missing_data(lacking, "HOTKEYS GET", "This needs HOTKEYS. On Redis 8.6, run HOTKEYS START.")

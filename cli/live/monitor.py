@@ -11,7 +11,7 @@ from shoal.cli.console.wording import count
 from shoal.cli.diagnosis.finding import Finding
 from shoal.cli.diagnosis.rules import Diagnosis
 from shoal.cli.live import heat, workload
-from shoal.cli.live.moves import Moves
+from shoal.cli.live.moves import Moves, plans
 from shoal.cli.live.node_rows import NodeRows, server_name
 from shoal.cli.live.overview import NodeRow, Overview, Problem
 from shoal.cli.live.totals import Sample, take_sample, totals_of
@@ -51,9 +51,11 @@ class Monitor:
         findings = self._diagnosis.lasting
         nodes = self._rows.update(poll)
         problems = _problems(each for each in findings if not each.is_warning)
+        if not poll.live and len(problems) > 1:
+            problems = [_outage(problems)]
         state, tone = _state(poll, has_problems=bool(problems))
         self.history.append(sample := take_sample(poll, time.time()))
-        totals, gaps = totals_of(poll, sample)
+        totals = totals_of(poll, sample)
         rates = heat.slot_rates(poll)
         return Overview(
             time=sample.time,
@@ -62,12 +64,14 @@ class Monitor:
             is_cluster=poll.is_cluster,
             state=state,
             tone=tone,
-            totals=totals,
-            gaps=gaps,
+            totals=totals.values,
+            total_texts=totals.texts,
+            gaps=totals.gaps,
             ops_history=[each.commands for each in self.latest(_OPS_ROUNDS) if each.commands is not None],
             serving=_serving(poll, nodes, findings),
             nodes=nodes,
             databases=database_rows(poll),
+            plans=plans(poll),
             moves=self._moves.update(poll, sample.time),
             problems=problems,
             cautions=_problems(each for each in findings if each.is_warning),
@@ -89,6 +93,12 @@ def _problems(findings: Iterable[Finding]) -> list[Problem]:
     return [Problem(each.summary, [*each.evidence], each.full_advice) for each in findings]
 
 
+def _outage(problems: Sequence[Problem]) -> Problem:
+    """Merge the problems of all nodes, of which none answers."""
+    advice = "Start the nodes, with shoal up if they are local. If they are running, check the network."
+    return Problem("No node answers.", [each.summary for each in problems], advice)
+
+
 def _state(poll: ClusterPoll, *, has_problems: bool) -> tuple[str, str]:
     """Return the word for the overall state, and the tone that colors it."""
     if not poll.live:
@@ -96,7 +106,13 @@ def _state(poll: ClusterPoll, *, has_problems: bool) -> tuple[str, str]:
     has_primary = poll.is_cluster or any(each.report or each.is_linked for each in poll.primaries)
     if not (has_primary and any(report.is_ok for report in poll.live.values())):
         return "down", "bad"
-    return ("degraded", "warning") if has_problems else ("healthy", "good")
+    if has_problems:
+        return "degraded", "warning"
+    # A problem shows only once it has lasted. Until then, old reports must not pass for health.
+    members = poll.members.values()
+    if any(each.is_overdue or each.is_late or not (each.report or each.is_linked) for each in members):
+        return "checking", "plain"
+    return "healthy", "good"
 
 
 def _description(poll: ClusterPoll) -> str:

@@ -92,7 +92,7 @@ def _row(poll: ClusterPoll, member: Member, color: int | None) -> NodeRow:
         "Error": str(member.failure or ""),
     }
     if (report := member.report) and report.has_info:
-        row.keys = report.node.keys
+        row.keys = report.visible_keys
         row.memory = report.number("used_memory")
         row.clients = report.clients
         row.disk = _disk(report)
@@ -141,7 +141,7 @@ def _server_details(report: NodeReport) -> dict[str, str]:
     return {
         "Server": server_name(report),
         "Uptime": "" if report.uptime is None else duration(report.uptime),
-        "Keys": f"{report.node.keys:,}",
+        "Keys": f"{report.visible_keys:,}",
         "Memory": size(report.number("used_memory")) + (f" of {size(limit)}" if limit else ", no limit"),
         "Eviction policy": report.fields.get("maxmemory_policy", "") if limit else "",
         "Removed keys": f"{evicted:,.0f} evicted, {expired:,.0f} expired",

@@ -56,6 +56,16 @@ class Move:
     ranges: tuple[SlotRange, ...]
     target: str
     text: str
+    share: float | None = None
+    """The part that is copied, from 0 to 1, if the source tells."""
+
+
+@dataclass(frozen=True, slots=True)
+class Plan:
+    """A running reshard, rebalance or drain, which may consist of many moves."""
+
+    text: str
+    share: float
 
 
 @dataclass(frozen=True, slots=True)
@@ -112,7 +122,9 @@ class Overview:
     is_cluster: bool
     state: str
     tone: str
-    totals: dict[str, str]
+    totals: dict[str, float | None]
+    """Memory is in bytes, latency in microseconds, and the hit rate in percent."""
+    total_texts: dict[str, str]
     gaps: dict[str, str]
     """For each of the `totals` that is only a part, what it leaves out."""
     ops_history: list[float]
@@ -122,6 +134,7 @@ class Overview:
     """One row for each node. The nodes in trouble come first."""
     databases: list[DatabaseRow]
     """Empty unless the cluster has whole databases."""
+    plans: list[Plan]
     moves: list[Move]
     problems: list[Problem]
     cautions: list[Problem]

@@ -93,7 +93,7 @@ class Screen:
         return _line(_text(f" {overview.state} ", f"reverse {_TONES[overview.tone]}"), self._totals(_HEADER))
 
     def _totals(self, names: Iterable[str]) -> Text:
-        totals = self._overview.totals
+        totals = self._overview.total_texts
         gaps = self._overview.gaps
         return _line(
             *(_line(_text(f" {name}", "dim"), _text(totals[name] + "*" * (name in gaps))) for name in names)
@@ -127,6 +127,7 @@ class Screen:
             self._totals(_SECOND_LINE),
             *(self._slot_map() if overview.is_cluster else ()),
             *map(_line, notices[:shown]),
+            *(_line(_text(plan.text, "cyan")) for plan in overview.plans[:shown]),
             *(_line(_text(move.text, "cyan")) for move in overview.moves[:shown]),
             self._nodes(rows, selected),
             _line(*(_text(f"  {remark}", "dim") for remark in remarks)),
@@ -219,9 +220,11 @@ class Screen:
         slow = [
             (_clock(each.time), microseconds(each.microseconds), each.node, each.command) for each in slow_log
         ]
+        latency_note = overview.latency_note and f"Latency: {overview.latency_note}"
+        unknown = "Unknown." if overview.totals["Errors/s"] is None else ""
         return [
-            *self._list("Commands", commands, overview.latency_note and f"Latency: {overview.latency_note}"),
-            *self._list("Errors", errors, ""),
+            *self._list("Commands", commands, latency_note or unknown),
+            *self._list("Errors", errors, unknown),
             *self._list("Slow log", slow, overview.slow_note),
         ]
 

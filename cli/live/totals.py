@@ -70,7 +70,7 @@ def take_sample(poll: ClusterPoll, now: float) -> Sample:
         evictions=_total(each.rate("evicted_keys") for each in primaries),
         expiries=_total(each.rate("expired_keys") for each in primaries),
         memory=_total(each.number("used_memory") for each in known.values()),
-        keys=_total(known[each].node.keys for each in poll.primaries if each in known),
+        keys=_total(known[each].visible_keys for each in poll.primaries if each in known),
         clients=_total(each.clients for each in known.values()),
         costliest_command=command_title(_greatest(each.counts.microseconds for each in primaries)),
         commonest_error=_greatest(each.counts.errors for each in everywhere),
@@ -90,13 +90,21 @@ def _greatest(counters: Iterable[Counter[str]]) -> str:
     return max(+total, key=total.__getitem__, default="")
 
 
-def totals_of(poll: ClusterPoll, sample: Sample) -> tuple[dict[str, str], dict[str, str]]:
-    """The totals as text, and what each of the partial ones leaves out."""
+class Totals(NamedTuple):
+    """Each total by its title: as a number, as text, and what it leaves out if it is partial."""
+
+    values: dict[str, float | None]
+    texts: dict[str, str]
+    gaps: dict[str, str]
+
+
+def totals_of(poll: ClusterPoll, sample: Sample) -> Totals:
     active = current_activities(poll)
     primaries = poll.primaries
     known = {member for member, report in poll.live.items() if report.has_info}
     running = [each for each in poll.members.values() if not has_exited(poll, each)]
-    totals = {"Nodes up": f"{len(poll.live)} of {len(poll.members)}"}
+    values: dict[str, float | None] = {"Nodes up": len(poll.live)}
+    texts = {"Nodes up": f"{len(poll.live)} of {len(poll.members)}"}
     gaps = {}
     for name, value, text, wanted, counted in (
         ("Commands/s", sample.commands, rate, primaries, active),
@@ -108,11 +116,12 @@ def totals_of(poll: ClusterPoll, sample: Sample) -> tuple[dict[str, str], dict[s
         ("Hit rate", sample.hit_percent, "{:.1f}%".format, running, active),
         ("Evictions/s", sample.evictions, rate, primaries, active),
     ):
-        totals[name] = UNKNOWN if value is None else text(value)
+        values[name] = value
+        texts[name] = UNKNOWN if value is None else text(value)
         if value is not None and (missing := [each for each in wanted if each not in counted]):
             gaps[name] = f"without {listing(missing)}"
     if sample.latency_us is None and any(each.counts.durations is not None for each in active.values()):
-        totals["Latency p99"] = "idle"
+        texts["Latency p99"] = "idle"
     if sample.hit_percent is None and active:
-        totals["Hit rate"] = "no reads"
-    return totals, gaps
+        texts["Hit rate"] = "no reads"
+    return Totals(values, texts, gaps)

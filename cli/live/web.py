@@ -1,4 +1,4 @@
-"""The routes of `shoal dashboard`. Only a key's lookup, which needs the token, sends commands to a node.
+"""The routes of `shoal dashboard`. Only /key and /sizes, which need the token, send commands to the nodes.
 
 The page loads /history once, and then extends it with the last few samples, which /state repeats.
 Every public route is also under /TOKEN/, and only there does the state have stored values. The token is in
@@ -13,6 +13,7 @@ from collections.abc import Awaitable, Callable, Collection, Sequence
 from dataclasses import asdict
 from functools import partial
 from importlib.resources import files
+from math import inf
 
 import trio
 
@@ -22,16 +23,25 @@ from shoal.cli.live.key_lookup import KeyRow
 from shoal.cli.live.monitor import Monitor
 from shoal.cli.live.totals import Sample
 from shoal.cli.network.addresses import is_ip
+from shoal.cli.sizes.display import sections, summary
+from shoal.cli.sizes.ranking import Sizes
 from shoal.support.http_server import HttpServer, Page, Response
 
 MAX_CONNECTIONS = 64
 SAMPLES_IN_STATE = 15
+_NEW_URL = (
+    "The dashboard has a new URL after each start: open the one that shoal dashboard printed. "
+    "Without it, / shows all but the keys."
+)
 _CONTENT_TYPES = {"html": "text/html", "css": "text/css", "js": "text/javascript"}
 
 Lookup = Callable[[bytes], Awaitable[Sequence[KeyRow]]]
+Survey = Callable[[], Awaitable[Sizes]]
 
 
-def build_http_server(monitor: Monitor, names: Sequence[str], token: str, look_up: Lookup) -> HttpServer:
+def build_http_server(
+    monitor: Monitor, names: Sequence[str], token: str, look_up: Lookup, survey: Survey
+) -> HttpServer:
     """Build the dashboard's server.
 
     `names` are the host names under which browsers may ask, besides localhost and IP addresses.
@@ -52,11 +62,10 @@ def build_http_server(monitor: Monitor, names: Sequence[str], token: str, look_u
     routes |= {f"/{token}{path}": page for path, page in routes.items()}
     routes["/state"] = _json_page(monitor, partial(state, with_values=False))
     routes[f"/{token}/state"] = _json_page(monitor, partial(state, with_values=True))
+    routes[f"/{token}/sizes"] = _sizes_page(survey)
     refusal = partial(_refusal, {"localhost", *map(str.lower, names)})
     lookups = {f"/{token}/key": partial(_key_page, look_up, trio.Lock())}
-    return HttpServer(
-        routes, refusal, print_stderr, MAX_CONNECTIONS, has_secret_routes=True, query_routes=lookups
-    )
+    return HttpServer(routes, refusal, print_stderr, MAX_CONNECTIONS, hint=_NEW_URL, query_routes=lookups)
 
 
 async def _key_page(look_up: Lookup, turn: trio.Lock, key: bytes) -> Response:
@@ -68,6 +77,29 @@ async def _key_page(look_up: Lookup, turn: trio.Lock, key: bytes) -> Response:
     except CliError as failure:
         document = {"rows": [], "error": str(failure)}
     return Response(json.dumps(document).encode(), content_type="application/json")
+
+
+def _sizes_page(survey: Survey) -> Page:
+    """Return a route that measures what is large. Browsers that ask meanwhile share the result."""
+    turn = trio.Lock()
+    finished_at = -inf
+    document: dict[str, object] = {}
+
+    async def page() -> Response:
+        nonlocal finished_at, document
+        asked_at = trio.current_time()
+        async with turn:
+            if finished_at < asked_at:
+                try:
+                    sizes = await survey()
+                    rows = {title: list(map(asdict, rows)) for title, rows in sections(sizes).items()}
+                    document = {"sections": rows, "summary": summary(sizes), "errors": sizes.gaps}
+                except CliError as failure:
+                    document = {"sections": {}, "summary": "", "errors": [str(failure)]}
+                finished_at = trio.current_time()
+        return Response(json.dumps(document).encode(), content_type="application/json")
+
+    return page
 
 
 async def _fixed_page(response: Response) -> Response:

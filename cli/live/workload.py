@@ -76,6 +76,8 @@ class MergedSlowLog:
 
 
 def slow_note(poll: ClusterPoll) -> str:
+    if not poll.live:
+        return "New entries are unknown, because no node answers."
     lacking = [member for member, report in poll.live.items() if report.slow_commands is None]
     return missing_data(lacking, "SLOWLOG GET", "This needs SLOWLOG GET.")
 

@@ -12,6 +12,9 @@ from shoal.cli.observe.fields import as_list, as_map, as_number, as_text
 
 _STATISTICS = ("keyspace_hits", "keyspace_misses", "evicted_keys", "expired_keys")
 _REPLICATION = frozenset({"replconf", "psync", "sync"})
+_ADMINISTRATION = frozenset({"cluster", "memory", "migrate", "restore-asking", "restore-keys"})
+"""Tools send thousands of these to measure or move slots."""
+_SLOT_MAPS = frozenset({"cluster|slots", "cluster|shards"})
 _COMMAND_COUNTS = re.compile(r"calls=([0-9]{1,20}),usec=([0-9]{1,20})")
 
 
@@ -37,11 +40,16 @@ class Activity:
 
     @property
     def command_rate(self) -> float:
-        return self.counts.calls.total() / self.seconds
+        """The commands per second that applications may have sent."""
+        return sum(calls for name, calls in self.counts.calls.items() if is_load(name)) / self.seconds
 
     @property
     def error_rate(self) -> float:
         return self.counts.errors.total() / self.seconds
+
+
+def is_load(command: str) -> bool:
+    return command in _SLOT_MAPS or command.partition("|")[0] not in _ADMINISTRATION
 
 
 def parse_counts(fields: Mapping[str, str], histograms: Reply) -> Counts:

@@ -16,6 +16,7 @@ from shoal.cli.observe.traffic import HotKey
 from shoal.cli.topology.conditions import Condition, reported_conditions
 from shoal.cli.topology.endpoints import EndpointType
 from shoal.cli.topology.migrations import Migration
+from shoal.cli.topology.move_progress import RunningPlan
 from shoal.cli.topology.views import LiveNode, NodeEntry
 from shoal.cluster.state.history import Kind, Note, Tag
 
@@ -52,6 +53,10 @@ class NodeReport:
     """When the tool last saw it take part in a move key by key."""
     events: Sequence[NodeEvent] | None = None
     migrations: Sequence[Migration] = ()
+    plans: Sequence[RunningPlan] = ()
+    """The reshards that tools have announced on this node."""
+    hidden_keys: int = 0
+    """How many of its keys are a migration's copies, which clients cannot see."""
     slot_rates: Mapping[int, float] | None = None
     hot_keys: Sequence[HotKey] | None = None
     slow_commands: Sequence[SlowCommand] | None = None
@@ -94,6 +99,10 @@ class NodeReport:
     @property
     def has_info(self) -> bool:
         return "used_memory" in self.fields
+
+    @property
+    def visible_keys(self) -> int:
+        return self.node.keys - self.hidden_keys
 
     @property
     def clients(self) -> float:

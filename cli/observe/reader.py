@@ -22,6 +22,7 @@ from shoal.cli.topology.discovery import CLUSTER_MODE, parse_info_reply, plain_p
 from shoal.cli.topology.endpoints import parse_endpoint_type
 from shoal.cli.topology.info_fields import keys_by_database, other_databases
 from shoal.cli.topology.migrations import Dialect, parse_migration
+from shoal.cli.topology.move_progress import LIST_PLANS, parse_plans
 from shoal.cli.topology.names import redirect_target
 from shoal.cli.topology.standalone import StandaloneNode
 from shoal.cli.topology.views import LiveNode, add_internal_names, parse_cluster_nodes
@@ -40,6 +41,8 @@ _DIRECTIVES = (
     "hotkeys-*",
 )
 _SUSPECTED_KEYS = 3
+_MAX_CHANNELS = 10_000
+"""A node goes through all its channels to list the plans. With more, that would delay its clients."""
 
 
 class Reader:
@@ -105,6 +108,8 @@ class Reader:
         commands: list[Command] = [("INFO", *_SECTIONS.split()), ("TIME",)]
         if is_cluster:
             commands += [("CLUSTER", "NODES"), ("CLUSTER", "INFO")]
+        if is_cluster and self._with_traffic:
+            commands.append(("DBSIZE",))  # unlike INFO, it leaves out the copies of a migration
         if self._with_traffic:
             commands.append(("LATENCY", "HISTOGRAM"))
         started = time.time()
@@ -131,6 +136,8 @@ class Reader:
         report = NodeReport(node, fields, started + round_trip / 2, round_trip, _parse_time(clock) or None)
         report.counts = parse_counts(fields, others[-1] if self._with_traffic else None)
         report.started = self._started
+        if is_cluster and self._with_traffic and isinstance(visible := others[2], int):
+            report.hidden_keys = max(keys_by_database(fields).get(0, 0) - visible, 0)
         return report
 
     async def _read_cluster(self, report: NodeReport) -> None:
@@ -161,7 +168,7 @@ class Reader:
         return list(self._events.values())
 
     async def _read_traffic(self, report: NodeReport) -> None:
-        """Add the latency spikes, hot keys, slot rates and slow commands that the live views show."""
+        """Add the latency spikes, hot keys, slot rates, plans and slow commands that the live views show."""
         report.spikes = parse_spikes(await self._ask(("LATENCY", "LATEST")))
         owned = report.node.entry.slot_bits
         if owned:
@@ -169,6 +176,8 @@ class Reader:
         if owned and report.is_cluster:
             suspects = [key_slot(key.name) for key in (report.hot_keys or [])[:_SUSPECTED_KEYS]]
             report.slot_rates = await self._slots.measure(owned, suspects)
+        if report.is_cluster and 0 < report.number("pubsub_channels") <= _MAX_CHANNELS:
+            report.plans = parse_plans(await self._ask(LIST_PLANS))
         report.slow_commands = await self._slow_log.read(self._requests.titles)
 
 

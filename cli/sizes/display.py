@@ -70,6 +70,8 @@ def _pattern(row: PrefixSize) -> str:
 
 def summary(sizes: Sizes) -> str:
     """Give the total, and say how far the figures can be trusted."""
+    if not sizes.shards:
+        return "Nothing was measured."
     total = f"{size(sizes.total_bytes)} in {describe_keys(sizes.total_keys)}."
     if not sizes.is_sampled:
         return f"{total} Every key was measured."
@@ -96,8 +98,7 @@ def print_sizes(sizes: Sizes, printer: Printer) -> None:
         printer.line()
     for gap in sizes.gaps:
         printer.error(gap)
-    if sizes.shards:
-        printer.paragraph(summary(sizes) + (" For exact figures, add --exact." if sizes.is_sampled else ""))
+    printer.paragraph(summary(sizes) + (" For exact figures, add --exact." if sizes.is_sampled else ""))
 
 
 def _figures(row: Row, greatest: float, *, has_bars: bool) -> str:

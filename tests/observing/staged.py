@@ -46,6 +46,8 @@ class Stage:
         """These nodes keep their last report."""
         self.calls, self.errors = Counter(get=1000), Counter()
         """What each primary counts in each round."""
+        self.plans = []
+        """What the first node lists."""
         self.timeline, self._time = Timeline(), time.time()
         self._results, self._ages = {}, {}
         self._read()
@@ -85,6 +87,7 @@ class Stage:
         root = next(reports, None) or self.poll.reference
         members = cluster_members(root, self._results)
         for member in members:
+            member.is_overdue = self._ages[member.announced] > 0
             member.is_late = self._ages[member.announced] > 2
         self.poll = ClusterPoll(root, members, max(self._ages.values()))
 
@@ -99,6 +102,7 @@ class Stage:
             [],
             {},
         )
+        report.plans = [] if index else self.plans
         if isinstance(last := self._results.get(address), NodeReport):
             counts = (
                 Counts(self.calls.copy(), self.calls.copy(), self.errors.copy()) if line.ranges else Counts()
@@ -131,7 +135,9 @@ def serving(monitor: Monitor) -> Iterator[str]:
 
     async def serve() -> None:
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(build_http_server(monitor, [], "token", look_up=None).serve, listener)
+            nursery.start_soon(
+                build_http_server(monitor, [], "token", look_up=None, survey=None).serve, listener
+            )
             await trio.to_thread.run_sync(done.wait)
             nursery.cancel_scope.cancel()
 

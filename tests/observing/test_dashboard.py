@@ -154,6 +154,7 @@ def test_traffic_shows_at_both_widths_and_in_both_schemes(cluster, page, tmp_pat
         call(cluster.primary_of(key), "EVAL", "for i = 1, 3e7 do end", 0, key)
         page.wait_for("#slow-log", key[:100])
         page.wait_for("#hot-keys code", key)
+        assert page.text("#hot-keys small") == f"{HOST}:{cluster.primary_of(key).port}"
         page.wait_for("#hot-slots code", str(key_slot(key.encode())))
         cell = f"#heat i[data-slot='{key_slot(key.encode()) // 16 * 16}'][style*='--hot']"
         wait_until(lambda: page.evaluate("document.querySelector(arguments[0])", cell), "the cell is hot")
@@ -186,9 +187,10 @@ def test_stored_values_need_the_token(cluster, url, browser):
     with skewed_load(cluster, "private"):
         call(cluster.primary_of("private"), "EVAL", "for i = 1, 3e7 do end", 0, "private")
         wait_until(has_values, "the state with the token names the key")
-        for path in ("/state", "/history", "/", "/other/state", f"/{token[:-1]}/state"):
+        for path in ("/state", "/history", "/", "/sizes", "/other/state", f"/{token[:-1]}/state"):
             body = fetch(path)
             assert b"private" not in body and token.encode() not in body
+        assert b"has a new URL" in fetch("/earlier-token/")
         browser.get(url.replace(f"{token}/", ""))
         page.wait_for("#hot-keys code", "(hidden)")
     page.wait_for("#slow-note", "open the URL that shoal dashboard printed")
@@ -201,7 +203,11 @@ def test_enter_shows_a_keys_type_and_ttl_and_only_on_this_machine_its_value(clus
     call(cluster.primary_of(key), "SET", key, value, "EX", 10 * 3600)
     page.press("/", key, Keys.ENTER)
     page.wait_for("#found", "string, 1011 bytes")
-    assert page.text("#found").endswith("expires in 10 hours")  # this dashboard has --allow-host
+    assert "expires in 10 hoursAs of " in page.text("#found")  # no value: this dashboard has --allow-host
+    page.evaluate("measure.click()")
+    page.wait_for("#rankings", f"{key}slot {key_slot(key.encode())}")
+    assert "Every key was measured" in page.text("#sizes-note")
+    assert page.evaluate("document.images.length") == 0
 
     other = Page(page.browser)
     first_tab = page.browser.current_window_handle

@@ -10,12 +10,14 @@ import pytest
 from rich.console import Console
 
 from shoal.cli.live.monitor import HISTORY_ROUNDS
+from shoal.cli.live.overview import Plan
 from shoal.cli.live.screen import Screen
 from shoal.cli.live.selection import Selection
 from shoal.cli.observe.activity import Activity, Counts, difference, parse_counts, percentile
 from shoal.cli.observe.events import NodeEvent
 from shoal.cli.observe.slow_log import SlowLog
 from shoal.cli.observe.traffic import KeyMeter
+from shoal.cli.topology.move_progress import Progress, RunningPlan
 from shoal.cluster.state.history import Kind, Note
 from shoal.support.releases import TOOL_NAME
 from tests.observing.staged import Stage, serving
@@ -43,7 +45,7 @@ def test_a_slow_target_does_not_make_moved_slots_look_ownerless(stage):
     for _ in range(4):
         overview = stage.play()
         assert stage.poll.uncovered
-        assert (overview.state, overview.problems, overview.serving) == ("healthy", [], 16384)
+        assert (overview.state, overview.problems, overview.serving) == ("checking", [], 16384)
     assert (overview.nodes[0].state, overview.nodes[0].ops) == ("slow to answer", None)
 
 
@@ -123,17 +125,51 @@ def test_a_shard_that_has_lost_its_replica_gets_a_warning(stage):
 
 
 def test_a_total_is_whole_or_marked_or_unknown(stage):
-    assert stage.monitor.overview.totals["Commands/s"] == "unknown"
+    assert stage.monitor.overview.total_texts["Commands/s"] == "unknown"
     overview = stage.play()
-    assert (overview.totals["Keys"], overview.totals["Commands/s"], overview.gaps) == ("2,000", "2,000", {})
+    assert (overview.total_texts["Keys"], overview.total_texts["Commands/s"], overview.gaps) == (
+        "2,000",
+        "2,000",
+        {},
+    )
+    assert (overview.totals["Keys"], overview.totals["Nodes up"], overview.totals["Hit rate"]) == (
+        2000,
+        4,
+        None,
+    )
     stage.fail(0)
     overview = stage.play()
-    assert (overview.totals["Keys"], overview.gaps["Keys"]) == ("1,000", f"without {stage.address(0)}")
+    assert (overview.total_texts["Keys"], overview.gaps["Keys"]) == ("1,000", f"without {stage.address(0)}")
     assert stage.monitor.history[-1].is_partial
     stage.down = {0, 1, 2, 3}
-    totals = stage.play().totals
+    totals = stage.play().total_texts
     assert totals.pop("Nodes up") == "0 of 4"
     assert set(totals.values()) == {"unknown"}
+
+
+def test_a_stopped_cluster_is_never_healthy_and_has_one_problem(stage):
+    assert stage.play().state == "healthy"
+    stage.down = {1, 2, 3}
+    assert stage.play().state == "checking"
+    stage.down.add(0)
+    overview = stage.play(3)
+    assert summaries(overview.problems) == ["No node answers."]
+    assert len(overview.problems[0].evidence) == 4
+    assert overview.keys_note == overview.slots_note == "Unknown, because no primary answers."
+    assert not any("None right now" in line for line in drawn(overview, Selection(page="slow"), 24))
+
+
+def test_a_reshard_shows_its_total_and_the_time_left(stage):
+    stage.plans = [RunningPlan(3, 10, Progress(2**20, 4 * 2**20, 30), rate_limit=2**10)]
+    overview = stage.play()
+    text = "Moved 3 of 10 slots, 1.0 MB of 4.0 MB (25%), about 30 s left, at most 1.0 kB/s"
+    assert overview.plans == [Plan(text, 0.25)]
+    assert text in drawn(overview, Selection(), 24)
+
+
+def test_moving_slots_is_no_load(stage):
+    stage.calls.update({"cluster|countkeysinslot": 5000, "migrate": 100, "cluster|slots": 5})
+    assert stage.play().totals["Commands/s"] == 2 * 1005
 
 
 def test_votes_do_not_push_out_their_failover(stage):

@@ -55,7 +55,7 @@ async def test_the_figures_are_those_of_the_clients_even_after_a_restart(tmp_pat
         async with monitoring(node.address) as monitor:
             await monitor.update(inf)
             overview = monitor.overview
-            assert [overview.totals[name] for name in ("Commands/s", "Errors/s", "Latency p99")] == [
+            assert [overview.total_texts[name] for name in ("Commands/s", "Errors/s", "Latency p99")] == [
                 "0",
                 "0",
                 "idle",
@@ -90,7 +90,7 @@ async def test_the_figures_are_those_of_the_clients_even_after_a_restart(tmp_pat
             node.kill()
             await update_until(monitor, lambda overview: overview.state == "unreachable")
             node.start()
-            overview = await update_until(monitor, lambda overview: overview.totals["Commands/s"] == "0")
+            overview = await update_until(monitor, lambda overview: overview.total_texts["Commands/s"] == "0")
     assert "GET c" in [each.command for each in overview.slow_log]
     assert f"{node.address} stopped answering" in [event.text for event in overview.events]
     assert [event.text for event in overview.events].count(f"{node.address} was started") == 2
@@ -107,7 +107,7 @@ async def test_a_user_is_told_which_commands_are_missing(tmp_path, server):
     overview = monitor.overview
     assert overview.slow_note == f"No data from {node.address}. The user may not run SLOWLOG GET."
     assert overview.latency_note.endswith("The user may not run LATENCY HISTOGRAM.")
-    assert (overview.totals["Latency p99"], overview.totals["Errors/s"]) == ("unknown", "0")
+    assert (overview.total_texts["Latency p99"], overview.total_texts["Errors/s"]) == ("unknown", "0")
 
 
 async def test_a_primary_and_its_replicas_are_found_and_remembered(tmp_path):

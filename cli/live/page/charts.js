@@ -106,7 +106,7 @@ function figure({ chart, ticks, picture }, at) {
   const { shown, start, span, x } = frame;
   const cursor = shape("path", { class: "cursor", d: at ? `M${x(at.time)} 0V100` : "" });
   const past = at?.[chart.lines[0]];
-  const value = at ? (past === null ? "–" : chart.format(past)) : overview.totals[chart.total];
+  const value = at ? (past === null ? "–" : chart.format(past)) : overview.total_texts[chart.total];
   const gap = at ? at.is_partial && "without some nodes" : overview.gaps[chart.total];
   const remark = gap || chart.remark(at ?? shown.at(-1));
   const labels = (kind, texts) => element("div", { class: kind }, ...texts.map((text) => element("small", {}, text)));

@@ -2,6 +2,7 @@
 
 import { byId, element, show } from "./elements.js";
 import { lookUp, overview } from "./model.js";
+import { clock } from "./units.js";
 
 const hint = (text) => show("found", element("small", {}, text));
 
@@ -13,8 +14,8 @@ function row({ database, summary, preview }) {
 async function read(key) {
   const { rows, error } = await lookUp(key).catch(() => ({ rows: [], error: "The key could not be read." }));
   if (byId("key").value !== key) return;
-  if (rows.length) show("found", rows.map(row));
-  else hint(error || "There is no such key.");
+  const found = rows.length ? rows.map(row) : element("div", {}, error || "There is no such key.");
+  show("found", found, element("small", {}, `As of ${clock(Date.now() / 1000)}. Press Enter to read it again.`));
 }
 
 export function listenToLookup() {

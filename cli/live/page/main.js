@@ -4,9 +4,10 @@ import { drawCharts, listenToCharts } from "./charts.js";
 import { byId, element, show, term } from "./elements.js";
 import { drawEvents, listenToEvents } from "./events.js";
 import { listenToLookup } from "./lookup.js";
-import { accept, load, overview } from "./model.js";
+import { accept, isRestarted, load, overview } from "./model.js";
 import { drawNodes, listenToNodes } from "./nodes.js";
 import { drawRing, listenToRing } from "./ring.js";
+import { listenToSizes } from "./sizes.js";
 import { drawTraffic } from "./traffic.js";
 import { clock } from "./units.js";
 import { drawWorkload } from "./workload.js";
@@ -27,7 +28,7 @@ const notice = (problem) => element(
 function total(name) {
   const gap = overview.gaps[name];
   const remark = gap ? [element("dd", { class: "muted", title: gap }, `* ${gap}`)] : [];
-  return element("div", {}, ...term([name, overview.totals[name] + (gap ? "*" : "")]), ...remark);
+  return element("div", {}, ...term([name, overview.total_texts[name] + (gap ? "*" : "")]), ...remark);
 }
 
 function drawState(text, tone) {
@@ -42,6 +43,7 @@ function draw() {
   show("name", overview.name);
   show("description", overview.description);
   show("updated", clock(overview.time));
+  byId("restarted").hidden = !isRestarted;
   show("problems", overview.problems.map(notice));
   show("cautions", overview.cautions.map(notice));
   show("totals", TOTALS.map(total));
@@ -49,7 +51,8 @@ function draw() {
 }
 
 function listen() {
-  for (const listenTo of [listenToRing, listenToLookup, listenToNodes, listenToCharts, listenToEvents]) listenTo();
+  const listeners = [listenToRing, listenToLookup, listenToNodes, listenToCharts, listenToEvents, listenToSizes];
+  for (const listenTo of listeners) listenTo();
   byId("pause").addEventListener("click", () => {
     isPaused = !isPaused;
     show("pause", isPaused ? "Resume" : "Pause");

@@ -9,6 +9,7 @@ const GOLDEN_ANGLE = 137.5;
 
 export let overview;
 export let samples = [];
+export let isRestarted = false;
 let columns;
 
 const get = (path) => fetch(path, { signal: AbortSignal.timeout(TIMEOUT_MS) });
@@ -16,13 +17,21 @@ const get = (path) => fetch(path, { signal: AbortSignal.timeout(TIMEOUT_MS) });
 // A dashboard that was started again has another token. Its figures are still open, one level up.
 export async function load(name) {
   const response = await get(name);
-  return (response.status === 404 ? await get(`../${name}`) : response).json();
+  isRestarted = response.status === 404;
+  return (isRestarted ? await get(`../${name}`) : response).json();
 }
 
 // What the databases have under a key's name: the KeyRows of key_lookup.py, or an error.
 export async function lookUp(key) {
   const response = await get(`key?${encodeURIComponent(key)}`);
   return response.ok ? response.json() : { rows: [], error: "To read a key, open the URL that shoal dashboard printed." };
+}
+
+// The rankings of sizes/display.py, with a summary and errors.
+export async function measureSizes() {
+  const response = await get("sizes");
+  const error = "To measure the keys, open the URL that shoal dashboard printed.";
+  return response.ok ? response.json() : { sections: {}, summary: "", errors: [error] };
 }
 
 const toSample = (row) => Object.fromEntries(columns.map((name, index) => [name, row[index]]));

@@ -38,12 +38,19 @@ function arcs(ranges, radius) {
 
 // Only the slots of a node that is down are dashed. Those that are refused because of it are pale.
 export function drawRing() {
-  const { nodes, moves } = overview;
+  const { nodes, plans, moves } = overview;
   const arc = (ranges, radius, node, kind) => shape("path", { d: arcs(ranges, radius), class: kind, style: colorOf(node) });
   const owners = nodes.filter((node) => node.slots).sort((a, b) => a.colour - b.colour);
   show("arcs", owners.map((node) => arc(node.ranges, 108, node, node.is_down ? "lost" : node.tone)));
   show("moving", moves.map((move) => arc(move.ranges, 88, nodeOf(move.target))));
-  show("moves", moves.map((move) => element("li", {}, dot(nodeOf(move.target)), move.text)));
+  // One bar is enough: that of the whole plan, if its tool has announced one.
+  const bar = (share) => (share === null ? "" : element("progress", { value: share, "aria-label": "Copied" }));
+  const item = (mark, text, share) => element("li", {}, mark, element("span", {}, text, bar(share)));
+  show(
+    "moves",
+    plans.map((plan) => item("", plan.text, plan.share)),
+    moves.map((move) => item(dot(nodeOf(move.target)), move.text, plans.length ? null : move.share)),
+  );
   drawChoice();
   drawRoute();
 }

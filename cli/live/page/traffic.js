@@ -32,7 +32,9 @@ function drawHot(kind, items, note) {
   show(`hot-${kind}`, items.map((item) => {
     const style = { "--share": `${(100 * item.value) / (items[0].value || 1)}%` };
     const button = element("button", { "data-slot": item.slot, title: `${item.name} on ${item.node}`, style });
-    button.append(dot(nodeAt(item.node)), element("code", {}, item.name), item.label);
+    button.append(dot(nodeAt(item.node)), element("code", {}, item.name));
+    if (kind === "keys") button.append(element("small", {}, item.node));
+    button.append(item.label);
     return element("li", {}, button);
   }));
   show(`${kind}-note`, note || (items.length ? "" : "None right now."));

@@ -23,10 +23,10 @@ export function drawWorkload() {
   const { commands, error_replies: errors, slow_log: slow, slow_note: note, totals } = overview;
   drawTable("commands", ["Command", "Calls/s", "Mean", "Share"], commands.map((each) => [
     element("code", {}, each.name), rate(each.rate), microseconds(each.mean_us), percent(100 * each.share),
-  ]), totals["Commands/s"] !== "unknown");
+  ]), totals["Commands/s"] !== null);
   drawTable("errors", ["Code", "Replies", "From"], errors.map((each) => [
     element("code", {}, each.code), count(each.count), element("small", {}, each.nodes),
-  ]), totals["Errors/s"] !== "unknown");
+  ]), totals["Errors/s"] !== null);
   show("slow-log", slow.map(slowItem));
   show("slow-note", note || (slow.length ? [] : "No entries."));
 }

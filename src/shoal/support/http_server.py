@@ -42,7 +42,7 @@ class HttpServer:
     """Serves `routes`, which maps paths to pages, and `query_routes`.
 
     `refusal` takes the peer's address and the Host header, and says why the request is not allowed.
-    The reply to an unknown path lists the routes, unless some are secret.
+    The reply to an unknown path lists the routes. If some are secret, give a `hint` to show instead.
     """
 
     def __init__(
@@ -52,10 +52,10 @@ class HttpServer:
         warn: Callable[[str], None],
         max_connections: int,
         *,
-        has_secret_routes: bool = False,
+        hint: str = "",
         query_routes: Mapping[str, QueryPage] | None = None,
     ) -> None:
-        self._listed = "/" if has_secret_routes else ", ".join(routes)
+        self._hint = hint or f"Try {', '.join(routes)}"
         self._routes, self._refusal, self._warn = routes, refusal, warn
         self._query_routes = query_routes or {}
         self._max_connections = max_connections
@@ -98,7 +98,7 @@ class HttpServer:
             return Response(f"{reason}\n".encode(), HTTPStatus.FORBIDDEN)
         path, _, query = request.target.decode("latin-1").partition("?")
         if path not in self._routes and path not in self._query_routes:
-            return Response(f"Not Found. Try {self._listed}\n".encode(), HTTPStatus.NOT_FOUND)
+            return Response(f"Not Found. {self._hint}\n".encode(), HTTPStatus.NOT_FOUND)
         if request.method not in (b"GET", b"HEAD"):
             return _error(HTTPStatus.METHOD_NOT_ALLOWED)
         try:
