@@ -165,3 +165,17 @@ async def test_a_server_with_one_reply_to_everything_is_shown(flags):
         async with observing(parse_address(address), Credentials(), with_traffic=True) as observer:
             document = json.loads(json.dumps(asdict(Monitor(observer).overview), allow_nan=False))
     assert [node["address"] for node in document["nodes"]] == [address]
+
+
+@pytest.mark.processes
+async def test_moving_keys_count_once_and_their_move_has_a_total(tmp_path):
+    with running_cluster(tmp_path, 2) as (source, target):
+        source.ask("MSET", *(word for number in range(400) for word in (f"{{b}}{number}", "x" * 2000)))
+        route = ("SLOTSRANGE", 3300, 3300, "NODE", target.ask("CLUSTER", "MYID"))
+        source.ask("CLUSTER", "MIGRATESLOTS", *route, "RATE", 5000)
+        wait_until(lambda: "db0" in target.info("keyspace"), "the first keys arrive")
+        async with observing(parse_address(source.address), Credentials(), with_traffic=True) as observer:
+            overview = Monitor(observer).overview
+    assert (overview.totals["Keys"], [node.keys for node in overview.nodes]) == (400, [400, 0])
+    (move,) = overview.moves
+    assert 0 < move.share < 1 and " kB of " in move.text
