@@ -91,7 +91,7 @@ def build_parser(only: str | None = None) -> SubcommandParser:
         ),
         "change any cluster": (
             *(membership.Create(), membership.AddNode(), membership.DelNode(), membership.Failover()),
-            *(slots.Reshard(), slots.Rebalance(), slots.Fix(), membership.SetTimeout()),
+            *(slots.Reshard(), slots.Rebalance(), slots.Moves(), slots.Fix(), membership.SetTimeout()),
         ),
         "copy data and check files": (
             *(data.Backup(), data.Restore(), data.Import(), data.Compare()),

@@ -24,6 +24,10 @@ class ConnectionLostError(UnavailableError):
     """A server could not be reached, went away, or did not answer in time."""
 
 
+class MoveCancelledError(CliError):
+    """Another client has cancelled a move of slots."""
+
+
 class NotInClusterModeError(CliError):
     """A command that needs a cluster was given a standalone server."""
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import argparse
+import re
 from collections.abc import Sequence
 from fractions import Fraction
 
@@ -109,6 +110,15 @@ def percentage(text: str) -> float:
         value = -1.0
     if not 0 <= value <= 100:
         raise argparse.ArgumentTypeError(f"{text!r} is not a percentage")
+    return value
+
+
+def byte_rate(text: str) -> int:
+    """Parse bytes per second, such as `500kB` or `1.5MB/s`. A unit is 1,024 times the one before."""
+    match = re.fullmatch(r"([0-9]{1,12}(?:\.[0-9]{1,6})?) ?(?:([kmg])i?)?b?(?:/s)?", text.lower())
+    value = int(float(match[1]) * 1024 ** " kmg".index(match[2] or " ")) if match else 0
+    if not 1024 <= value < 1 << 50:
+        raise argparse.ArgumentTypeError(f"{text!r} is not a rate of at least 1kB per second, such as 10MB")
     return value
 
 

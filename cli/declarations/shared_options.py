@@ -10,7 +10,7 @@ import argparse
 import os
 from typing import TYPE_CHECKING
 
-from shoal.cli.console.argument_values import SeedAction, positive, release_name
+from shoal.cli.console.argument_values import SeedAction, byte_rate, positive, release_name
 from shoal.cli.console.usage import fold_in_usage
 
 if TYPE_CHECKING:
@@ -90,6 +90,10 @@ def add_move_options(parser: argparse.ArgumentParser) -> None:
         action="store_true",
         help="use MIGRATE instead of atomic migration; a crash of the target can then lose moved keys",
     )
+    parser.add_argument(
+        "--rate", type=byte_rate, default=0, metavar="BYTES",
+        help="move at most this much per second, such as 10MB (default: no limit)",
+    )  # fmt: skip
 
 
 def add_unit_option(parser: argparse.ArgumentParser, *, may_drain: bool) -> None:
@@ -108,7 +112,9 @@ def migrate_options(options: argparse.Namespace) -> MigrateOptions:
     from shoal.cli.migration.key_mover import MigrateOptions
 
     key_by_key = options.pipeline is not None or getattr(options, "key_by_key", False)
-    return MigrateOptions(options.timeout, options.pipeline, options.replace, key_by_key)
+    return MigrateOptions(
+        options.timeout, options.pipeline, options.replace, key_by_key, getattr(options, "rate", 0)
+    )
 
 
 def _exported_password() -> str | None:

@@ -28,7 +28,7 @@ class Reshard(Command):
     examples = (
         "  shoal reshard --ranges 0-99,200 --to 7002\n"
         "  shoal reshard --with-key user:42 --to 7002\n"
-        "  shoal reshard --databases 1 --to 7002\n"
+        "  shoal reshard --databases 1 --to 7002 --rate 10MB\n"
         "  shoal reshard 10.0.0.1:7000 --slots 1000 --from all --to 10.0.0.3:7000 --yes\n"
         "After an interruption, the same command moves the rest."
     )
@@ -123,6 +123,30 @@ class Rebalance(Command):
             migrate_options(options),
             weights=options.weight,
         )
+
+
+class Moves(Command):
+    name = "moves"
+    summary = "show, watch or cancel the moves of slots that are under way"
+    examples = (
+        "  shoal moves\n"
+        "  shoal moves 10.0.0.1:7000 --follow\n"
+        "  shoal moves --cancel\n"
+        "A cancellation also ends the reshard, rebalance, del-node or scale that runs the moves."
+    )
+
+    def add_options(self, parser: ArgumentParser) -> None:
+        add_seed(parser)
+        action = parser.add_mutually_exclusive_group()
+        action.add_argument("-f", "--follow", action="store_true", help="watch until they have ended")
+        action.add_argument(
+            "--cancel", action="store_true", help="cancel them; slots that have moved stay where they are"
+        )
+
+    def bind(self, options: Namespace, credentials: Credentials, printer: Printer) -> Work:
+        from shoal.cli.commands.moves import run_moves
+
+        return bind_options(run_moves, options, options.seed, credentials, printer)
 
 
 class Fix(Command):

@@ -11,7 +11,9 @@
 - replica_check.py: whether a target's replicas are in sync, before it gets keys with MIGRATE.
 - other_tools.py: concurrent moves by other tools.
 - slot_transactions.py: several SETSLOT commands at once.
-- progress.py: the progress display.
+- progress.py, announcement.py: the progress for this terminal, and for others, which can also cancel a plan.
+- throttle.py: the rate limit, where the source does not keep it.
+- interruption.py: what has moved when a plan ends early.
 
 This package may import `values`, `topology`, `network` and `console`.
 """

@@ -9,10 +9,11 @@ from __future__ import annotations
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import replace
+from typing import NamedTuple
 
 import trio
 
-from shoal.cli.errors import CliError, ReplyError, UnavailableError
+from shoal.cli.errors import CliError, MoveCancelledError, ReplyError, UnavailableError
 from shoal.cli.migration.hidden_keys import count_in_hidden_slots
 from shoal.cli.migration.key_mover import Route
 from shoal.cli.migration.progress import ProgressDisplay
@@ -28,6 +29,13 @@ from shoal.support.error_texts import KnownError
 _FIRST_POLL_SECONDS = 0.005
 _MAX_POLL_SECONDS = 0.2
 _CANCEL_TIMEOUT = 5.0
+
+
+class Amount(NamedTuple):
+    """The keys of some slots, and their memory in bytes."""
+
+    keys: int
+    memory: int
 
 
 class RefusedError(CliError):
@@ -51,6 +59,15 @@ async def common_dialect(cluster: Cluster, route: Route) -> Dialect | None:
     except ReplyError as error:
         raise RefusedError(str(error), ErrorCode.NOT_READY) from None
     return dialects.pop() if len(dialects) == 1 else None
+
+
+async def cancel_migration(node: Client, migration: Migration, *, is_source: bool) -> None:
+    """Cancel a migration on one of its nodes. Valkey can only cancel all migrations of a source."""
+    (reply,) = await node.call_many([("CLUSTER", "MIGRATION", "CANCEL", "ID", migration.name)])
+    if isinstance(reply, ReplyError) and is_source and migration.is_running:
+        (reply,) = await node.call_many([("CLUSTER", "CANCELSLOTMIGRATIONS")])
+        if isinstance(reply, ReplyError) and reply.code == "NOPERM":
+            raise reply
 
 
 class AtomicMover:
@@ -84,17 +101,26 @@ class AtomicMover:
                     raise CliError(f"{node.address} is still migrating some of the slots; see shoal check")
                 await _pause(started)
 
-    async def move(self, slots: Sequence[int], expected_keys: int) -> Migration:
+    async def can_limit_rate(self) -> bool:
+        """Whether the source's CLUSTER HELP lists RATE for MIGRATESLOTS."""
+        (lines,) = await self._route.source.call_many([("CLUSTER", "HELP")])
+        texts = [line for line in lines if isinstance(line, bytes)] if isinstance(lines, list) else []
+        return self._dialect is Dialect.VALKEY and any(b"[RATE " in line for line in texts)
+
+    async def move(self, slots: Sequence[int], expected: Amount, rate: int = 0) -> Migration:
         """Move all slots or none. Raises RefusedError, UnavailableError or another CliError."""
         bits = bits_of(slots)
         await self._refuse_stray_keys(slots)
         earlier = {each.name for each in await read_migrations(self._driver, self._dialect)}
-        await self._start(bits)
+        refusal = None
         try:
-            return await self._watch(bits, earlier, expected_keys)
+            if (refusal := await self._start(bits, rate)) is not None:
+                raise refusal
+            return await self._watch(bits, earlier, expected)
         except BaseException:
-            with trio.move_on_after(_CANCEL_TIMEOUT, shield=True), suppress(CliError):
-                await self._cancel(bits, earlier)
+            if refusal is None:  # it may have started even if we have not read the reply
+                with trio.move_on_after(_CANCEL_TIMEOUT, shield=True), suppress(CliError):
+                    await self._cancel(bits, earlier)
             raise
 
     async def _refuse_stray_keys(self, slots: Sequence[int]) -> None:
@@ -127,17 +153,20 @@ class AtomicMover:
         node = await read_node(target)
         return bool(node.entry.slot_bits & slots)
 
-    async def _start(self, slots: int) -> None:
+    async def _start(self, slots: int, rate: int) -> RefusedError | None:
+        """Start a migration. Returns the error if the node refuses."""
+        limit = ("RATE", rate) if rate else ()
         bounds = [slot for pair in ranges_of(slots) for slot in pair]
         try:
             if self._dialect is Dialect.VALKEY:
                 await self._driver.call(
-                    "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", *bounds, "NODE", self._route.target_id
+                    "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", *bounds, "NODE", self._route.target_id, *limit
                 )
             else:
                 await self._driver.call("CLUSTER", "MIGRATION", "IMPORT", *bounds)
         except ReplyError as error:
-            raise RefusedError(f"{self._where}: {error}", _code_of_refused_start(error)) from None
+            return RefusedError(f"{self._where}: {error}", _code_of_refused_start(error))
+        return None
 
     async def _find(self, node: Client, slots: int, earlier: set[str]) -> Migration:
         """Find the migration that we have started. `earlier` names those that were listed before."""
@@ -146,29 +175,27 @@ class AtomicMover:
                 return each
         raise UnavailableError(f"{self._where}: {node.address} no longer lists the migration")
 
-    async def _watch(self, slots: int, earlier: set[str], expected_keys: int) -> Migration:
+    async def _watch(self, slots: int, earlier: set[str], expected: Amount) -> Migration:
         """Poll a migration and show its progress until it succeeds. Raise if it fails or stalls."""
         started = trio.current_time()
         healthy_at = started
-        keys = 0
-        size = 0
+        shown = (0, 0, 0)
         was_delayed = False
         while True:
             await _pause(started)
             migration = await self._find(self._driver, slots, earlier)
             if migration.has_succeeded and not migration.copied_bytes:
-                migration = replace(migration, copied_keys=expected_keys)
-            self._progress.keys(migration.copied_keys - keys, migration.copied_bytes - size)
-            keys = migration.copied_keys
-            size = migration.copied_bytes
+                migration = replace(migration, copied_keys=expected.keys)
+            done = _amounts_done(migration, expected)
+            self._progress.keys(*(now - before for now, before in zip(done, shown, strict=True)))
+            shown = done
             if migration.has_succeeded:
                 return migration
             if not migration.is_running:
-                self._progress.keys(-keys, -size)
                 raise await self._explain(migration)
             is_delayed = KnownError.REPLICA_IS_SYNCING.matches(migration.message)
             if is_delayed and not was_delayed:
-                self._progress.warn(f"{self._where}: {migration.message}.")
+                self._progress.warn(f"{self._where}: the move waits for a replica that is syncing.")
             was_delayed = is_delayed
             if is_delayed or not migration.message:
                 healthy_at = trio.current_time()
@@ -184,6 +211,8 @@ class AtomicMover:
             for each in await read_migrations(self._route.target, self._dialect):
                 if each.name == migration.name and each.error_code not in (None, ErrorCode.INTERRUPTED):
                     migration = each
+        if migration.was_cancelled:
+            return MoveCancelledError(f"{self._where}: the migration was cancelled")
         text = f"{self._where}: {migration.message or f'the migration was {migration.state}'}"
         if migration.error_code is None:
             return CliError(text)
@@ -192,15 +221,24 @@ class AtomicMover:
         return RefusedError(text, migration.error_code)
 
     async def _cancel(self, slots: int, earlier: set[str]) -> None:
-        """Cancel our migration, on a new connection.
-
-        Redis would retry a failed migration. Valkey can only cancel all migrations of a source.
-        """
+        """Cancel our migration, on a new connection. Redis would retry one that has failed."""
         async with connected(self._driver.address, self._credentials) as node:
             migration = await self._find(node, slots, earlier)
-            (reply,) = await node.call_many([("CLUSTER", "MIGRATION", "CANCEL", "ID", migration.name)])
-            if isinstance(reply, ReplyError) and migration.is_running:
-                await node.call("CLUSTER", "CANCELSLOTMIGRATIONS")
+            await cancel_migration(node, migration, is_source=self._dialect is Dialect.VALKEY)
+
+
+def _amounts_done(migration: Migration, expected: Amount) -> tuple[int, int, int]:
+    """Return the keys, the bytes in transit and the memory that a migration has moved so far.
+
+    Only Shoal reports any before the end.
+    """
+    if migration.has_succeeded:
+        return migration.copied_keys, migration.copied_bytes or expected.memory, expected.memory
+    if not migration.is_running:
+        return 0, 0, 0
+    progress = migration.progress
+    share = progress.share if progress else min(migration.copied_keys / max(expected.keys, 1), 1)
+    return migration.copied_keys, migration.copied_bytes, int(share * expected.memory)
 
 
 async def _occupied_slots(link: Client, slots: Sequence[int]) -> set[int]:

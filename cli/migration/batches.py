@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 _GROUP_SLOTS = 128
 _GROUP_KEYS = 1000
@@ -51,6 +51,17 @@ def group_slots(
         keys += count
     if group:
         yield group
+
+
+def split_by_size(
+    groups: Iterable[list[int]], sizes: Mapping[int, int], max_bytes: int
+) -> Iterator[list[int]]:
+    """Split groups so that each has at most `max_bytes`, or a single slot. With 0, they stay whole."""
+    for group in groups:
+        if max_bytes:
+            yield from group_slots(group, [sizes[slot] for slot in group], len(group), max_bytes)
+        else:
+            yield group
 
 
 def take_keys(waiting: dict[int, list[bytes]], budget: int) -> Iterator[tuple[int, list[bytes]]]:

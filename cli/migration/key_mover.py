@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
 import trio
@@ -13,6 +13,7 @@ from shoal.cli.errors import CliError, ReplyError, UnavailableError
 from shoal.cli.migration.batches import BatchSize, take_keys
 from shoal.cli.migration.conflicts import Conflict, set_aside
 from shoal.cli.migration.progress import ProgressDisplay
+from shoal.cli.migration.throttle import Throttle
 from shoal.cli.migration.value_comparison import call_asking, compare_values
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import CALL_TIMEOUT, Client, Command, Credentials
@@ -20,6 +21,7 @@ from shoal.cli.network.replies import Reply
 from shoal.cli.topology.discovery import Cluster, expect_integer, expect_list
 from shoal.cli.topology.peers import migration_address
 
+_UNKNOWN: Mapping[int, int] = {}
 _STUCK_AFTER = 3
 _KEYS_NAMED = 5
 _TRANSIENT_ERRORS = ("IOERR", "CLUSTERDOWN", "LOADING", "READONLY", "MOVED")
@@ -34,6 +36,8 @@ class MigrateOptions:
     replace: bool = False
     key_by_key: bool = False
     """Whether the operator has asked for MIGRATE, and accepts its risks."""
+    rate: int = 0
+    """The limit in bytes per second for all moves together, atomic ones too. 0 means none."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -81,11 +85,20 @@ class KeyMover:
         self._credentials = credentials
         self._progress = progress
         self._batch = BatchSize(options.batch_keys)
+        self.throttle = Throttle(options.rate)
 
-    async def drain(self, route: Route, slots: Sequence[int], *, target_owns: bool = False) -> DrainResult:
+    async def drain(
+        self,
+        route: Route,
+        slots: Sequence[int],
+        *,
+        target_owns: bool = False,
+        sizes: Mapping[int, int] = _UNKNOWN,
+    ) -> DrainResult:
         """Migrate until these slots are empty on the source, skipping any slot that fails.
 
         Progress is based on the source's key counts, because it may move more keys than it was asked to.
+        `sizes` has the memory of the slots, from which the bytes of a batch are estimated.
         """
         replies = await route.source.call_many([item for slot in slots for item in self._list_commands(slot)])
         waiting: dict[int, list[bytes]] = {}
@@ -93,10 +106,13 @@ class KeyMover:
         for slot, names, total in zip(slots, replies[::2], replies[1::2], strict=True):
             held[slot] = self._record_keys(waiting, slot, names, total)
         before = sum(held.values())
+        key_bytes = {slot: sizes.get(slot, 0) / max(keys, 1) for slot, keys in held.items()}
         refused = dict[int, ReplyError]()
         guard = StuckGuard(route)
         while waiting:
-            batch = list(take_keys(waiting, self._batch.keys))
+            await self.throttle.wait()
+            largest = max(key_bytes[slot] for slot in waiting)
+            batch = list(take_keys(waiting, self.throttle.keys_per_batch(self._batch.keys, largest)))
             commands: list[Command] = []
             for slot, keys in batch:
                 commands += [
@@ -107,6 +123,7 @@ class KeyMover:
             replies = await route.source.call_many(commands, timeout=self._timeout(len(batch)))
             seconds = trio.current_time() - started
             moved = 0
+            size = 0.0
             for (slot, keys), sent, names, total in zip(
                 batch, replies[::3], replies[1::3], replies[2::3], strict=True
             ):
@@ -120,12 +137,14 @@ class KeyMover:
                     refused[slot] = refusal
                 left = self._record_keys(waiting, slot, names, total)
                 moved += held[slot] - left
+                size += (held[slot] - left) * key_bytes[slot]
                 held[slot] = left
                 if slot in refused:
                     waiting.pop(slot, None)
                 guard.check(slot, keys, waiting.get(slot, []))
             self._batch.adapt(sum(len(keys) for _, keys in batch), seconds)
-            self._progress.keys(moved)
+            self.throttle.spend(size)
+            self._progress.keys(moved, round(size), round(size))
         return DrainResult(before - sum(held.values()), refused)
 
     async def _resolve_duplicates(

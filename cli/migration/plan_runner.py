@@ -2,25 +2,30 @@
 
 from __future__ import annotations
 
-import shlex
 import time
 from collections.abc import Collection, Mapping, Sequence
+from functools import reduce
+from operator import or_
 
 import trio
 
 from shoal.cli.console.output import Json, Printer
 from shoal.cli.console.terminal import print_stderr
 from shoal.cli.console.wording import count
-from shoal.cli.errors import ReplyError, UnavailableError
+from shoal.cli.errors import MoveCancelledError, ReplyError, UnavailableError
+from shoal.cli.migration.announcement import announcing
 from shoal.cli.migration.evictions import read_baseline
+from shoal.cli.migration.interruption import read_aftermath
 from shoal.cli.migration.key_mover import MigrateOptions
-from shoal.cli.migration.progress import progress_for
+from shoal.cli.migration.progress import Tally, progress_for
 from shoal.cli.migration.slot_mover import SlotMover
 from shoal.cli.topology.discovery import Cluster
 from shoal.cli.topology.health import format_ranges
 from shoal.cli.topology.key_counts import keys_to_move
 from shoal.cli.topology.migrations import running_migrations
+from shoal.cli.topology.move_progress import RunningPlan
 from shoal.cli.topology.readiness import sees_whole_cluster
+from shoal.cli.topology.remedies import shell_command
 from shoal.cli.topology.views import Topology, primary_ids
 from shoal.cluster.plans import Move
 from shoal.cluster.slot_sets import bits_of, ranges_to_bits, slots_of
@@ -78,28 +83,67 @@ class PlanRunner:
         self._known_marks = {mark for node in cluster.view.primaries for mark in node.entry.migrating}
         """The MIGRATING marks that we may overwrite: those that the plan has seen, and our own."""
         self._is_resumed = False
+        self._all_slots = 0
+        self._before = cluster.view
+        """The cluster at the start of the latest attempt, to which the next three fields belong too."""
+        self._mover: SlotMover | None = None
+        self._tally = Tally()
+        self._started = 0.0
+        self._progress = self._tally.progress(0)
+        self._is_cancelled = False
+        self._scope = trio.CancelScope()
         self.slots_moved = 0
         self.keys_moved = 0
         self.bytes_moved = 0
         self.slots_moved_atomically = 0
 
     async def execute(self, moves: Sequence[Move]) -> None:
-        """Run the moves. On failure, print the commands that resume them, then raise."""
+        """Run the moves. If that ends early, print the commands that resume them, then raise."""
+        self._all_slots = sum(len(move.slots) for move in moves)
         try:
-            for attempt in range(_MAX_ATTEMPTS):
-                try:
-                    await self._move(moves)
-                    return
-                except UnavailableError as error:
-                    if attempt == _MAX_ATTEMPTS - 1:
-                        raise
-                    moves = await self._wait_for_successors(error)
-                    self._is_resumed = True
-                    if not moves:
-                        self._remaining = {}
-                        return
+            async with announcing(self._cluster, self._status, self._cancel):
+                with self._scope:
+                    await self._move_across_failovers(moves)
+        except MoveCancelledError:
+            self._is_cancelled = True
         finally:
-            self._print_resume_commands()
+            left = await self._report_rest()
+        if left and self._is_cancelled:
+            moved = self._all_slots - len(self._taken) - left
+            raise MoveCancelledError(
+                f"Another client has cancelled the move, after {moved} of {count(self._all_slots, 'slot')}."
+            )
+
+    def _status(self) -> RunningPlan:
+        left = sum(len(slots - self._taken) for slots in self._remaining.values())
+        if (
+            self._tally.sent_bytes != self._progress.copied_bytes
+        ):  # a wait between two migrations says nothing
+            self._progress = self._tally.progress(trio.current_time() - self._started)
+        progress = self._progress if self._tally.sent_bytes else self._tally.progress(0)
+        return RunningPlan(self._all_slots - left, self._all_slots, progress, self._options.rate)
+
+    async def _cancel(self) -> None:
+        """End the plan as Ctrl-C would."""
+        self._is_cancelled = True
+        if self._mover is not None:
+            await self._mover.wind_down()
+        if any(self._remaining.values()):  # otherwise it is about to succeed
+            self._scope.cancel()
+
+    async def _move_across_failovers(self, moves: Sequence[Move]) -> None:
+        for attempt in range(_MAX_ATTEMPTS):
+            try:
+                await self._move(moves)
+                return
+            except UnavailableError as error:
+                if attempt == _MAX_ATTEMPTS - 1:
+                    raise
+                moves = await self._wait_for_successors(error)
+                self._is_resumed = True
+                if not moves:
+                    self._remaining = {}
+                    return
 
     async def _move(self, moves: Sequence[Move]) -> None:
         """Make one attempt at the moves, and add what it has moved to the totals."""
@@ -108,9 +152,14 @@ class PlanRunner:
             self._known_marks |= {(slot, move.target) for move in moves for slot in move.slots}
             mover.guard.replace_only(self._known_marks)
             self._remaining = mover.remaining
+            self._before = self._cluster.view
+            self._mover = mover
+            self._tally = progress.tally
+            self._started = trio.current_time()
             try:
                 await mover.execute(moves)
             finally:
+                self._mover = None
                 self.slots_moved += mover.slots_moved
                 self.keys_moved += mover.keys_moved
                 self.bytes_moved += mover.bytes_moved
@@ -200,27 +249,40 @@ class PlanRunner:
             if slot in self._taken and owners.get(slot) != move.target
         }
 
-    def _print_resume_commands(self) -> None:
-        """Print the commands that move exactly the remaining slots."""
-        for target, slots in self._remaining.items():
-            left = sorted(slots - self._taken)
+    async def _report_rest(self) -> int:
+        """Find out which slots have not moved, print the commands that move them, and return their number."""
+        remaining = {target: bits_of(slots - self._taken) for target, slots in self._remaining.items()}
+        if not any(remaining.values()):
+            return 0
+        aftermath = await read_aftermath(self._cluster, reduce(or_, remaining.values()))
+        view = self._cluster.view
+        owners = {slot: ids[0] for slot, ids in view.owners().items() if len(ids) == 1}
+        total = 0
+        for planned_target, slots in remaining.items():
+            target = _current_primary(planned_target, self._before, view, owners) or planned_target
+            left = [slot for slot in slots_of(slots) if owners.get(slot) != target]
+            if len(left) < slots.bit_count():  # the nodes have finished them while we did not watch
+                self.slots_moved += slots.bit_count() - len(left)
+                self._is_resumed = True
             if left:
-                ranges = ",".join(f"{a}-{b}" if a != b else str(a) for a, b in slot_ranges(left))
-                seed = str(self._cluster.seed)
-                command = [
-                    "shoal",
-                    "reshard",
-                    seed,
-                    "--to",
-                    self._name_of(target),
-                    "--ranges",
-                    ranges,
-                    "--yes",
-                ]
-                if self._options.key_by_key:
-                    command.append("--key-by-key")
-                rest = "is left; to move it" if len(left) == 1 else "are left; to move them"
-                print_stderr(f"{count(len(left), 'slot')} {rest}: {shlex.join(command)}")
+                is_certain = (
+                    aftermath is not None and not aftermath.moving & slots and owners.keys() >= set(left)
+                )
+                self._print_resume_command(target, left, is_certain=is_certain)
+            total += len(left)
+        return total
+
+    def _print_resume_command(self, target: str, slots: Sequence[int], *, is_certain: bool) -> None:
+        ranges = ",".join(f"{a}-{b}" if a != b else str(a) for a, b in slot_ranges(slots))
+        options = ["--to", self._name_of(target), "--ranges", ranges, "--yes"]
+        if self._options.key_by_key:
+            options.append("--key-by-key")
+        if self._options.rate:
+            options += ["--rate", str(self._options.rate)]
+        verb, pronoun = ("is", "it") if len(slots) == 1 else ("are", "them")
+        command = shell_command("reshard", self._cluster.seed, *options)
+        rest = f"{count(len(slots), 'slot')} {verb if is_certain else 'may be'} left"
+        print_stderr(f"{rest}; to move {pronoun}: {command}")
 
     def _name_of(self, node_id: str) -> str:
         addresses = {node.id: str(node.address) for node in self._cluster.view.nodes}

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import time
 from collections.abc import Sequence
+from dataclasses import dataclass
 from types import TracebackType
 from typing import TYPE_CHECKING, Protocol
 
 from shoal.cli.console.output import Printer
-from shoal.cli.console.wording import count
+from shoal.cli.console.wording import count, size
+from shoal.cli.topology.move_progress import Progress, extrapolate
 from shoal.cluster.slots import slot_ranges
 
 if TYPE_CHECKING:
@@ -16,11 +18,37 @@ if TYPE_CHECKING:
     from rich.progress import TaskID
 
 
+@dataclass(slots=True)
+class Tally:
+    """What there is to do, and what is done. Only a move of slots knows their memory."""
+
+    all_slots: int = 0
+    all_keys: int = 0
+    all_memory: int = 0
+    slots: int = 0
+    keys: int = 0
+    memory: int = 0
+    sent_bytes: int = 0
+
+    def add(self, keys: int, sent_bytes: int, memory: int) -> None:
+        self.keys += keys
+        self.sent_bytes += sent_bytes
+        self.memory += memory
+
+    def progress(self, seconds: float) -> Progress:
+        """Estimate the rest in bytes. The part so far shows how much smaller the data is in transit."""
+        done, total = (self.memory, self.all_memory) if self.all_memory else (self.keys, self.all_keys)
+        total_bytes = self.sent_bytes * total // done if done > 0 else self.all_memory
+        return extrapolate(self.sent_bytes, total_bytes, seconds)
+
+
 class ProgressDisplay(Protocol):
     """Receives progress reports. Leaving the context manager ends the display."""
 
-    def begin(self, slots: int, keys: int) -> None: ...
-    def keys(self, count: int, size: int = 0) -> None: ...
+    tally: Tally
+
+    def begin(self, slots: int, keys: int, memory: int = 0) -> None: ...
+    def keys(self, count: int, sent_bytes: int = 0, memory: int = 0) -> None: ...
     def moved(self, slots: Sequence[int], keys: int, source: str, target: str) -> None: ...
     def warn(self, text: str) -> None: ...
     def __enter__(self) -> ProgressDisplay: ...
@@ -38,26 +66,26 @@ class PlainProgress:
         self._past_verb = past_verb
         self._started = time.monotonic()
         self._printed = self._started
-        self._keys = 0
-        self._all_keys = 0
-        self._bytes = 0
+        self.tally = Tally()
 
-    def begin(self, slots: int, keys: int) -> None:
-        self._all_keys += keys
+    def begin(self, slots: int, keys: int, memory: int = 0) -> None:
+        self.tally.all_slots += slots
+        self.tally.all_keys += keys
+        self.tally.all_memory += memory
         with_slots = f"{count(slots, 'slot')} with " if slots else ""
         self._printer.line(f"{self._verb} {with_slots}about {count(keys, 'key')}.")
 
-    def keys(self, count: int, size: int = 0) -> None:
-        self._keys += count
-        self._bytes += size
+    def keys(self, count: int, sent_bytes: int = 0, memory: int = 0) -> None:
+        tally = self.tally
+        tally.add(count, sent_bytes, memory)
         now = time.monotonic()
-        if now - self._printed >= _REPORT_EVERY_SECONDS and self._keys > 0 and self._bytes > 0:
+        if now - self._printed >= _REPORT_EVERY_SECONDS and sent_bytes > 0:
             self._printed = now
-            left = (now - self._started) * max(self._all_keys - self._keys, 0) / self._keys
-            done = f"{self._keys}/{self._all_keys} keys{_size(self._bytes)}"
-            self._printer.line(f"{self._past_verb} {done}, about {left:.0f} s left")
+            progress = tally.progress(now - self._started)
+            self._printer.line(f"{self._past_verb} {tally.keys}/{tally.all_keys} keys, {progress}")
 
     def moved(self, slots: Sequence[int], keys: int, source: str, target: str) -> None:
+        self.tally.slots += len(slots)
         ranges = ",".join(f"{a}-{b}" if a != b else str(a) for a, b in slot_ranges(slots))
         noun = "slot" if len(slots) == 1 else "slots"
         self._printer.line(f"Moved {noun} {ranges} from {source} to {target}: {count(keys, 'key')}")
@@ -75,26 +103,23 @@ class PlainProgress:
 
 
 class BarProgress:
-    """Shows slots, keys, bytes, keys per second and remaining time, as far as they fit on one line."""
+    """Shows slots, bytes, keys, speed and remaining time, as far as they fit on one line."""
 
     def __init__(self, printer: Printer) -> None:
         self._printer = printer
         self._bar: RichProgress | None = None
         self._task: TaskID | None = None
         self._started = 0.0
-        self._slots = 0
-        self._all_slots = 0
-        self._keys = 0
-        self._all_keys = 0
-        self._bytes = 0
+        self.tally = Tally()
 
-    def begin(self, slots: int, keys: int) -> None:
+    def begin(self, slots: int, keys: int, memory: int = 0) -> None:
         from rich.progress import BarColumn, TextColumn, TimeRemainingColumn
         from rich.progress import Progress as RichProgress
         from rich.table import Column
 
-        self._all_slots = slots
-        self._all_keys = keys
+        self.tally.all_slots = slots
+        self.tally.all_keys = keys
+        self.tally.all_memory = memory
         self._started = time.monotonic()
         self._bar = RichProgress(
             BarColumn(bar_width=None),  # it takes the rest of the line
@@ -103,20 +128,18 @@ class BarProgress:
             TextColumn("left"),
             transient=True,  # the command's result takes its place
         )
-        # Count each slot as a few keys, which is about its cost, so that empty slots advance the bar too.
         self._task = self._bar.add_task(
-            self._description(self._bar.console.width), total=slots * _SLOT_COST + keys
+            self._description(self._bar.console.width), total=self._work(slots, keys, memory)
         )
         self._bar.start()
 
-    def keys(self, count: int, size: int = 0) -> None:
-        self._keys += count
-        self._bytes += size
-        self._advance(count)
+    def keys(self, count: int, sent_bytes: int = 0, memory: int = 0) -> None:
+        self.tally.add(count, sent_bytes, memory)
+        self._advance(self._work(0, count, memory))
 
     def moved(self, slots: Sequence[int], keys: int, source: str, target: str) -> None:
-        self._slots += len(slots)
-        self._advance(len(slots) * _SLOT_COST)
+        self.tally.slots += len(slots)
+        self._advance(self._work(len(slots), 0, 0))
 
     def warn(self, text: str) -> None:
         self._printer.warning(text)
@@ -130,6 +153,10 @@ class BarProgress:
         if self._bar is not None:
             self._bar.stop()
 
+    def _work(self, slots: int, keys: int, memory: int) -> int:
+        """Measure work in bytes if they are known, or else in keys. Empty slots advance the bar too."""
+        return slots * _SLOT_BYTES + memory if self.tally.all_memory else slots * _SLOT_KEYS + keys
+
     def _advance(self, amount: int) -> None:
         if self._bar is not None and self._task is not None:
             self._bar.update(
@@ -138,9 +165,16 @@ class BarProgress:
 
     def _description(self, columns: int) -> str:
         """Return the figures, without the last ones if they would crowd out the bar."""
-        rate = self._keys / max(time.monotonic() - self._started, 0.001)
-        figures = [f"{self._slots}/{self._all_slots} slots"] if self._all_slots else []
-        figures += [f"{self._keys}/{self._all_keys} keys{_size(self._bytes)}", f"{rate:.0f} keys/s"]
+        tally = self.tally
+        seconds = max(time.monotonic() - self._started, 0.001)
+        figures = [f"{tally.slots}/{tally.all_slots} slots"] if tally.all_slots else []
+        keys = f"{tally.keys}/{tally.all_keys} keys"
+        if tally.all_memory:
+            figures += [f"{size(tally.sent_bytes)} of {size(tally.progress(seconds).total_bytes)}"]
+            figures += [f"{size(tally.sent_bytes / seconds)}/s", keys]
+        else:
+            figures += [keys, size(tally.sent_bytes)] if tally.sent_bytes else [keys]
+        figures.append(f"{tally.keys / seconds:.0f} keys/s")
         text = ", ".join(figures)
         while len(text) > columns - _BAR_COLUMNS - _TIME_COLUMNS and ", " in text:
             text = text.rpartition(", ")[0]
@@ -149,16 +183,9 @@ class BarProgress:
 
 _BAR_COLUMNS = 20
 _TIME_COLUMNS = len("  0:00:00 left")
-_SLOT_COST = 4
+_SLOT_KEYS = 4
+_SLOT_BYTES = 100
 _REPORT_EVERY_SECONDS = 2.0
-
-
-def _size(size: int) -> str:
-    """Format a byte count as a suffix, unless it is 0.
-
-    Only imports and atomic migrations from a Shoal node report their bytes.
-    """
-    return f", {size / 1e6:.1f} MB" if size else ""
 
 
 def progress_for(printer: Printer, verb: str = "Moving", past_verb: str = "Copied") -> ProgressDisplay:

@@ -11,27 +11,30 @@ import trio
 
 from shoal.cli.console.output import text_of
 from shoal.cli.console.terminal import print_stderr
-from shoal.cli.console.wording import count
+from shoal.cli.console.wording import count, size
 from shoal.cli.errors import CliError, ReplyError, UnavailableError
-from shoal.cli.migration.atomic_mover import AtomicMover, RefusedError, common_dialect
-from shoal.cli.migration.batches import group_slots
+from shoal.cli.migration.atomic_mover import Amount, AtomicMover, RefusedError, common_dialect
+from shoal.cli.migration.batches import group_slots, split_by_size
 from shoal.cli.migration.conflicts import Conflict
+from shoal.cli.migration.interruption import read_aftermath
 from shoal.cli.migration.key_mover import KeyMover, MigrateOptions, Route, route_between
 from shoal.cli.migration.other_tools import SlotGuard
 from shoal.cli.migration.progress import ProgressDisplay
 from shoal.cli.migration.replica_check import KEY_BY_KEY_ADVICE, require_synced_replicas
 from shoal.cli.migration.sharded_databases import count_in_other_databases, refusal_for
+from shoal.cli.migration.throttle import GROUP_SECONDS
 from shoal.cli.network.client import Client, Command, connected
 from shoal.cli.network.replies import Reply
 from shoal.cli.tasks import for_each, until, wind_down_on_interrupt
 from shoal.cli.topology.databases import databases_in_slots, name_databases
-from shoal.cli.topology.discovery import Cluster, expect_ok, expect_text
+from shoal.cli.topology.discovery import Cluster, expect_ok, expect_text, read_info
 from shoal.cli.topology.health import find_open_slots, format_ranges
 from shoal.cli.topology.info_fields import needed_replicas, parse_info
-from shoal.cli.topology.key_counts import count_keys, keys_to_move
+from shoal.cli.topology.key_counts import bytes_to_move, count_keys, keys_to_move, read_slot_statistic
 from shoal.cli.topology.migrations import Dialect
 from shoal.cli.topology.views import parse_cluster_nodes
 from shoal.cluster.plans import Move
+from shoal.cluster.slot_sets import bits_of
 from shoal.cluster.slots import SLOT_COUNT, slot_ranges
 from shoal.support.error_codes import ErrorCode
 from shoal.support.error_texts import KnownError
@@ -44,6 +47,8 @@ _WIND_DOWN_SECONDS = 10
 _RETRY_SECONDS = 0.5
 _KEYS_PER_MIGRATION = 500_000
 """Limits the memory for two copies of the keys, and the work that an interruption undoes."""
+_LIMITED_MIGRATION_SECONDS = 30
+"""How long a migration may take under a rate limit. Its source collects the writes of that time."""
 
 
 class SlotMover:
@@ -83,6 +88,9 @@ class SlotMover:
         self._redis_import = trio.Lock()
         """Redis imports from one source at a time, and refuses the others."""
         self._key_mover = KeyMover(options, cluster.credentials, progress, conflicts)
+        self._throttle = self._key_mover.throttle
+        self._sizes: dict[int, int] = {}
+        """The estimated memory of each slot."""
         self.guard = SlotGuard(cluster.view)
         self.remaining: dict[str, set[int]] = {}
         self._open_slots: set[int] = set()
@@ -95,31 +103,39 @@ class SlotMover:
 
     async def execute(self, moves: Sequence[Move]) -> None:
         """Run the moves. After Ctrl-C, finish the slots that are open, or say which stay open."""
-        await wind_down_on_interrupt(lambda: self._execute_all(moves), self._finish_open_slots)
-
-    async def _finish_open_slots(self) -> None:
-        """After Ctrl-C, open no further slot, and give the open ones some time to finish."""
-        self._is_interrupted = True
-        if not self._open_slots:
-            return
+        wind_down = partial(self.wind_down, " Ctrl-C again stops at once.")
         try:
+            await wind_down_on_interrupt(lambda: self._execute_all(moves), wind_down)
+        finally:
+            if self._is_interrupted and self._open_slots:
+                await self._report_open_slots()
+
+    async def wind_down(self, hint: str = "") -> None:
+        """Start no further slot, and give the open ones some time to finish, at full speed."""
+        self._is_interrupted = True
+        self._throttle.lift()
+        if self._open_slots:
             amount = count(len(self._open_slots), "open slot")
-            self._progress.warn(f"Finishing {amount} first. Ctrl-C again stops at once.")
+            self._progress.warn(f"Finishing {amount} before the move stops.{hint}")
             with trio.move_on_after(_WIND_DOWN_SECONDS):
                 await until(lambda: not self._open_slots)
-        finally:
-            if self._open_slots:
-                print_stderr(
-                    f"Slots {format_ranges(tuple(slot_ranges(sorted(self._open_slots))))} stay open. "
-                    "No key is lost, but commands with several keys or for all shards may fail until you "
-                    f"resume the move, or run: shoal fix {self._cluster.seed}"
-                )
+
+    async def _report_open_slots(self) -> None:
+        slots = self._open_slots
+        if aftermath := await read_aftermath(self._cluster, bits_of(slots)):
+            slots = slots.intersection(each.slot for each in find_open_slots(aftermath.view))
+        if slots:
+            print_stderr(
+                f"Slots {format_ranges(tuple(slot_ranges(sorted(slots))))} {'' if aftermath else 'may '}stay "
+                "open. No key is lost, but commands with several keys or for all shards may fail until you "
+                f"resume the move, or run: shoal fix {self._cluster.seed}"
+            )
 
     async def _execute_all(self, moves: Sequence[Move]) -> None:
         """Run the moves one target at a time, with that target's sources running concurrently.
 
         Taking slots raises the target's config epoch without a vote. Two concurrent targets could pick the
-        same epoch and would have to resolve the collision.
+        same epoch and would have to resolve the collision. Under a rate limit, one source runs at a time.
         """
         for move in moves:
             self.remaining.setdefault(move.target, set()).update(move.slots)
@@ -127,10 +143,13 @@ class SlotMover:
         for move in moves:
             await self._refuse_sharded_databases(self._cluster.connection(move.source), move.slots)
         counts = await for_each(moves, self._estimate_keys)
-        self._progress.begin(sum(len(move.slots) for move in moves), sum(sum(keys) for keys in counts))
+        for move, keys in zip(moves, counts, strict=True):
+            self._sizes.update(zip(move.slots, await self._estimate_memory(move, keys), strict=True))
+        self._progress.begin(len(self._sizes), sum(map(sum, counts)), sum(self._sizes.values()))
+        self._throttle.start()
         for target in dict.fromkeys(move.target for move in moves):
             work = [(move, keys) for move, keys in zip(moves, counts, strict=True) if move.target == target]
-            await for_each(work, self._execute_move, at_most=_CONCURRENT_SOURCES)
+            await for_each(work, self._execute_move, at_most=1 if self._options.rate else _CONCURRENT_SOURCES)
 
     async def _refuse_sharded_databases(self, source: Client, slots: Sequence[int]) -> None:
         """Raise CliError if the slots have keys in Valkey's databases above 0.
@@ -146,6 +165,22 @@ class SlotMover:
             return await keys_to_move(self._cluster, move.source, move.slots)
         except ReplyError:
             return [0] * len(move.slots)
+
+    async def _estimate_memory(self, move: Move, counts: Sequence[int]) -> list[int]:
+        """Estimate each slot's bytes. Only a rate limit is worth the sampling that some servers need."""
+        if self._options.rate:
+            try:
+                return await bytes_to_move(self._cluster, move.source, move.slots)
+            except ReplyError as refusal:
+                raise CliError(f"--rate needs the sizes of the slots. {refusal}") from None
+        if not any(counts):
+            return list(counts)
+        source = self._cluster.connection(move.source)
+        if (reported := await read_slot_statistic(source, move.slots, b"memory-bytes")) is not None:
+            return reported
+        used = (await read_info(source, "memory")).get("used_memory_dataset", "")
+        all_keys = max(self._cluster.view.find(move.source).keys, sum(counts))
+        return [keys * int(used[:20]) // all_keys if used.isdecimal() else 0 for keys in counts]
 
     async def _execute_move(self, work: tuple[Move, list[int]]) -> None:
         """Finish the open slots, move the others atomically where possible, and the rest key by key.
@@ -166,6 +201,8 @@ class SlotMover:
         await self._move_key_by_key(move, unfinished, counts)
         if atomic and not self._is_interrupted:
             await self._try_atomically(move, {slot: counts[slot] for slot in atomic})
+        if self._is_interrupted:
+            return
         self._refuse_if_databases_remain(
             move, "the nodes of both shards must have the same kind of atomic migration"
         )
@@ -220,20 +257,41 @@ class SlotMover:
             return
         mover = AtomicMover(route, dialect, cluster.credentials, self._progress, self._timeout)
         slots = sorted(counts)
-        for group in group_slots(slots, [counts[slot] for slot in slots], SLOT_COUNT, _KEYS_PER_MIGRATION):
+        rate = self._options.rate
+        source_rate = rate if rate and await mover.can_limit_rate() else 0
+        groups = group_slots(slots, [counts[slot] for slot in slots], SLOT_COUNT, _KEYS_PER_MIGRATION)
+        seconds = _LIMITED_MIGRATION_SECONDS if source_rate else GROUP_SECONDS
+        for group in split_by_size(groups, self._sizes, rate * seconds):
+            if rate and not source_rate:
+                await self._wait_for_turn(route, group)
+            if self._is_interrupted:
+                return
             async with self._redis_import if dialect is Dialect.REDIS else nullcontext():
-                await self._when_ready(route, partial(self._migrate_group, mover, route, group, counts))
+                migrate = partial(self._migrate_group, mover, route, group, counts, source_rate)
+                await self._when_ready(route, migrate)
+
+    async def _wait_for_turn(self, route: Route, group: Sequence[int]) -> None:
+        """Before a migration that its source cannot slow down, wait for as long as it should take."""
+        memory = sum(self._sizes[slot] for slot in group)
+        if memory > 2 * GROUP_SECONDS * self._options.rate:
+            self._progress.warn(
+                f"{route.source.address} sends slot {group[0]} ({size(memory)}) at full speed, so the limit "
+                "holds only on average. --key-by-key would spread it."
+            )
+        self._throttle.spend(memory)
+        await self._throttle.wait()
 
     async def _migrate_group(
-        self, mover: AtomicMover, route: Route, group: Sequence[int], counts: Mapping[int, int]
+        self, mover: AtomicMover, route: Route, group: Sequence[int], counts: Mapping[int, int], rate: int
     ) -> None:
         """Run one atomic migration, of those slots that no other tool has taken."""
         slots = await self.guard.filter_ours(route, group, opened=False)
         if not slots:
             return
         await self._refuse_sharded_databases(route.source, slots)
+        expected = Amount(sum(counts[slot] for slot in slots), sum(self._sizes[slot] for slot in slots))
         try:
-            migration = await mover.move(slots, sum(counts[slot] for slot in slots))
+            migration = await mover.move(slots, expected, rate)
         except RefusedError as refusal:
             if refusal.code in (ErrorCode.UNSUPPORTED, ErrorCode.DENIED):
                 await mover.wait_until_idle(sorted(counts))  # SETSLOT is refused until the cleanup ends
@@ -268,13 +326,17 @@ class SlotMover:
         """
         if not slots:
             return
-        groups = group_slots(slots, [counts[slot] for slot in slots])
+        rate = self._options.rate
+        groups = split_by_size(
+            group_slots(slots, [counts[slot] for slot in slots]), self._sizes, rate * GROUP_SECONDS
+        )
 
         async def lane(_: int) -> None:
             address = self._cluster.connection(move.source).address
             async with connected(address, self._cluster.credentials) as source:
                 route = await route_between(self._cluster, move.source, move.target, source)
                 for group in groups:
+                    await self._throttle.wait()
                     if not self._options.key_by_key:
                         await require_synced_replicas(route.target, self._progress, self._timeout)
                     if self._is_interrupted:
@@ -283,7 +345,7 @@ class SlotMover:
                     await self._move_group(route, group)
                     self._open_slots.difference_update(set(group) - self.guard.refused.keys())
 
-        await for_each(range(_LANES), lane)
+        await for_each(range(1 if rate else _LANES), lane)
 
     async def _move_group(self, route: Route, slots: Sequence[int]) -> None:
         """Open a group of slots, move their keys and assign them, skipping any that another tool takes."""
@@ -292,7 +354,7 @@ class SlotMover:
         opened = await self._mark_source(route, ours)
         await self._abandon(route, set(ours).difference(opened))
         await self._refuse_sharded_databases(route.source, opened)  # the source now creates no keys in them
-        drained = await self._key_mover.drain(route, opened)
+        drained = await self._key_mover.drain(route, opened, sizes=self._sizes)
         self.keys_moved += drained.keys
         ours = await self.guard.filter_ours(route, opened, opened=True)
         self.guard.refused |= {slot: why for slot, why in drained.refused.items() if slot in ours}

@@ -22,7 +22,7 @@ from shoal.cli.topology.info_fields import parse_info
 from shoal.cli.topology.move_progress import Progress, extrapolate
 from shoal.cli.topology.views import LiveNode, NodeEntry, Topology, parse_slot_ranges
 from shoal.support.error_codes import ErrorCode, parse_code
-from shoal.support.error_texts import code_of_migration_failure
+from shoal.support.error_texts import KnownError, code_of_migration_failure
 
 _POLL_SECONDS = 0.05
 
@@ -78,6 +78,13 @@ class Migration:
     @property
     def has_succeeded(self) -> bool:
         return self.state in ("success", "completed")
+
+    @property
+    def was_cancelled(self) -> bool:
+        """Whether a client has cancelled it. Redis also cancels a task by itself, as in a failover."""
+        if self.state in ("cancelled", "canceled"):
+            return not self.message or KnownError.MIGRATION_CANCELLED.matches(self.message)
+        return self.state == "failed" and KnownError.MIGRATION_CANCELLED.matches(self.message)
 
     @property
     def is_running(self) -> bool:

@@ -1,6 +1,6 @@
 """How far a move of slots has come, as any terminal can read it from the cluster. No I/O.
 
-Nodes know only their current migration, and not the *plan* of the tool that has started it. So that tool
+Nodes know only their current migration, and not the plan of the tool that has started it. So that tool
 subscribes to a Pub/Sub channel whose name is its progress, and to one on which others can cancel it. That
 works with any server, stores nothing, and ends with the tool's connection.
 """

@@ -55,6 +55,15 @@ def test_at_80_columns_the_bar_is_wide_and_nothing_is_cut(monkeypatch, capsys, s
     assert "1000000/1000000 keys" in line and ("slots" in line) == bool(slots)
 
 
+def test_at_80_columns_the_bar_of_a_move_shows_its_bytes(monkeypatch, capsys) -> None:
+    for name, value in {"COLUMNS": "80", "FORCE_COLOR": "1", "TERM": "xterm"}.items():
+        monkeypatch.setenv(name, value)
+    with BarProgress(Printer()) as progress:
+        progress.begin(1000, 1_000_000, 800 << 20)
+        progress.keys(250_000, 100 << 20, 200 << 20)
+    assert "0/1000 slots, 100.0 MB of 400.0 MB" in Text.from_ansi(capsys.readouterr().out).plain
+
+
 @pytest.mark.processes
 @needs(REDIS7_SERVER)
 def test_on_a_real_terminal_the_bar_ends_with_everything_done(cluster: list[str]) -> None:
@@ -72,5 +81,5 @@ def test_on_a_real_terminal_the_bar_ends_with_everything_done(cluster: list[str]
             pass  # a Linux pty raises this once its last writer is gone
         assert process.wait(DEADLINE_SECONDS) == 0
     os.close(ours)
-    assert b"300/300 slots, 1/1 keys" in shown
+    assert b"300/300 slots, " in shown and b"/s, 1/1 keys" in shown
     assert b"\x1b[32;1m[OK] Moved 300 slots with 1 key in" in shown

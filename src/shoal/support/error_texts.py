@@ -51,6 +51,8 @@ class KnownError(Enum):
     IMPORT_OUT_OF_MEMORY = r"\(OOM\)"
     REPLICA_IS_SYNCING = r"Waiting for a replica that is syncing"
     """An atomic migration starts when the sync has ended."""
+    MIGRATION_CANCELLED = r"gave up: cancelled$|due to user request"
+    """A client has cancelled an atomic migration on its target. The second text is Redis's."""
     BUSY_FOR_NOW = r"^(LOADING|BUSY|TRYAGAIN) "
 
     # The tool says these of a node that it cannot use, the second in OpenSSL's words.

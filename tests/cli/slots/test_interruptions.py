@@ -110,7 +110,7 @@ def test_the_resume_command_printed_after_ctrl_c_can_be_pasted(cluster: list[str
     with suppress(OSError):  # a pty raises this once its other end is closed
         while data := os.read(ours, 65536):
             shown += data
-            if b" keys/s" in shown and not interrupted:
+            if b"/300 slots" in shown and not interrupted:
                 running.send_signal(signal.SIGINT)
                 interrupted = True
     os.close(ours)
