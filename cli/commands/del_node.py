@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import sys
+from collections.abc import AsyncIterator
+from contextlib import AsyncExitStack, asynccontextmanager
 from typing import TypeGuard
 
 import trio
 
-from shoal.cli.commands.no_failover import without_failover
+from shoal.cli.commands.overrides import NO_FAILOVER, STAY_IN_SHARD, overriding
 from shoal.cli.console.output import Json, Printer, confirm, refuse_unless_forced
 from shoal.cli.console.wording import count
 from shoal.cli.diagnosis.losses import recent_loss
@@ -89,10 +91,11 @@ async def run_del_node(
             report_dry_run(moves, outcome, printer)
             return
         drained: dict[str, Json] = {}
-        if moves and not (yes or sys.stdin.isatty()):
-            printer.line("Add --yes to move these slots.")
-        elif moves and confirm(printer, "Move these slots and remove the node?", assume_yes=yes):
-            drained = await move_slots(cluster, moves, printer, options, force=force) | outcome
+        may_move = bool(moves) and _confirm_drain(printer, yes=yes)
+        if _is_member(node, cluster) and node.entry.is_primary:
+            async with _keeping_shard(cluster, node.id):  # without moves, it undoes what a killed run has set
+                if may_move:
+                    drained = await move_slots(cluster, moves, printer, options, force=force) | outcome
         if isinstance(node, Unreachable):
             await _forget_unreachable(cluster, node, printer)
             return
@@ -103,6 +106,27 @@ async def run_del_node(
         _journal(node.id).delete()
         printer.result(f"Removed node {node.address}.")
         printer.document({"removed": node.id, **drained})
+
+
+def _confirm_drain(printer: Printer, *, yes: bool) -> bool:
+    if not (yes or sys.stdin.isatty()):
+        printer.line("Add --yes to move these slots.")
+        return False
+    return confirm(printer, "Move these slots and remove the node?", assume_yes=yes)
+
+
+@asynccontextmanager
+async def _keeping_shard(cluster: Cluster, primary_id: str) -> AsyncIterator[None]:
+    """Keep a Shoal shard that is drained from following its last slot, which would start needless syncs.
+
+    Other servers may delete the moved keys late, so that a primary without slots would not seem empty.
+    """
+    async with AsyncExitStack() as stack:
+        if "shoal_version" in await read_info(cluster.connection(primary_id), "server"):
+            for node_id in (primary_id, *(each.id for each in cluster.view.replicas_of(primary_id))):
+                link = cluster.connection(node_id)
+                await stack.enter_async_context(overriding(STAY_IN_SHARD, link, node_id, cluster.credentials))
+        yield
 
 
 async def _find_node(cluster: Cluster, text: str) -> LiveNode | Unreachable | AlreadyReset:
@@ -142,7 +166,7 @@ async def _remove_drained(cluster: Cluster, node: LiveNode, printer: Printer, *,
     # The cluster has no connection to a node that the seed has forgotten.
     async with connected(node.address, cluster.credentials) as link:
         earlier_loss = recent_loss(await read_info(link, "replication"))
-        async with without_failover(link, node.id, cluster.credentials):
+        async with overriding(NO_FAILOVER, link, node.id, cluster.credentials):
             await _check_and_forget(cluster, link, node, printer, force=force)
         await _reset(link, printer)
         # No tool will ask this node again.
@@ -165,24 +189,24 @@ async def _check_and_forget(
     if was_replica:
         await _require_synced(link, printer, force=force)
     await _reassign_replicas(cluster, node, printer)
-    if was_replica:
-        await _forget_on_primary(cluster, link, node)
+    informed = await _forget_on_primary(cluster, link, node) if was_replica else None
     try:
-        await _forget(cluster, node.id, printer)
+        await _forget(cluster, node.id, printer, informed=informed)
     except ReplyError:  # a node refuses to forget its primary
         await _check_not_promoted(link, node, cluster.view)
         raise
     await _check_not_promoted(link, node, cluster.view)
 
 
-async def _forget_on_primary(cluster: Cluster, link: Client, replica: LiveNode) -> None:
+async def _forget_on_primary(cluster: Cluster, link: Client, replica: LiveNode) -> str | None:
     """Make a replica's primary forget it first. No manual failover can then begin, as it needs that node.
 
-    Raises CliError if the replica is already taking over. No node has forgotten it then.
+    Returns the primary's ID if it has answered. Raises CliError if the replica is already taking over. No
+    node has forgotten it then.
     """
     primary_id = replica.entry.primary_id
     if primary_id is None or all(each.id != primary_id for each in cluster.view.nodes):
-        return
+        return None
     _journal(replica.id).save(True)
     try:
         await cluster.connection(primary_id).call("CLUSTER", "FORGET", replica.id)
@@ -191,6 +215,8 @@ async def _forget_on_primary(cluster: Cluster, link: Client, replica: LiveNode) 
             raise CliError(f"The primary of {replica.address} keeps it: {error}. Try again.") from None
     except ConnectionLostError:
         await _read_drained(link, replica.id)  # the primary may have handed over before it stopped
+        return None
+    return primary_id
 
 
 async def _read_drained(link: Client, node_id: str) -> LiveNode:
@@ -212,7 +238,7 @@ async def _read_drained(link: Client, node_id: str) -> LiveNode:
 async def _check_not_promoted(link: Client, node: LiveNode, view: Topology) -> None:
     """Raise CliError if a failover has given the node slots while the others were told to forget it.
 
-    That takes a forced failover, or a server that refuses the CONFIG of `without_failover`.
+    That takes a forced failover, or a server that refuses the CONFIG of `NO_FAILOVER`.
     """
     if (await read_node(link)).entry.ranges:
         others = [each for each in view.nodes if each.id != node.id]
@@ -392,8 +418,11 @@ async def _reassign_replicas(cluster: Cluster, node: LiveNode, printer: Printer)
         await cluster.load()
 
 
-async def _forget(cluster: Cluster, node_id: str, printer: Printer) -> None:
-    """Send CLUSTER FORGET to all other nodes concurrently, so that gossip cannot add the node again."""
+async def _forget(cluster: Cluster, node_id: str, printer: Printer, *, informed: str | None = None) -> None:
+    """Send CLUSTER FORGET to all other nodes concurrently, so that gossip cannot add the node again.
+
+    `informed` is a node that has had the command already.
+    """
     _journal(node_id).save(True)
     printer.trace("Sending CLUSTER FORGET messages to the cluster...")
 
@@ -406,4 +435,4 @@ async def _forget(cluster: Cluster, node_id: str, printer: Printer) -> None:
         except ConnectionLostError as problem:
             printer.warning(f"{problem}; it still knows the removed node")
 
-    await for_each([node for node in cluster.view.nodes if node.id != node_id], forget)
+    await for_each([node for node in cluster.view.nodes if node.id not in (node_id, informed)], forget)

@@ -15,6 +15,7 @@ from tests.sim.tool.reruns import Invocation, check_converges, end_state
 
 def state_and_redirects(cluster):
     commands = [("GET", tag_of(0)), ("CONFIG", "GET", "cluster-replica-no-failover")]
+    commands.append(("CONFIG", "GET", "cluster-allow-replica-migration"))
     return end_state(cluster), [str(cluster.ask_all(node, commands)) for node in cluster.alive]
 
 
@@ -25,13 +26,27 @@ def address_of(node):
 @pytest.mark.parametrize("protocol", [(), ("--key-by-key",)], ids=["atomic", "key by key"])
 def test_the_removal_of_a_primary_converges(protocol):
     def prepare():
-        cluster = Cluster(0, (1, 0, 0), slot_counts=(2, 8191, 8191), cluster_allow_replica_migration=False)
+        follows = not protocol  # the tool then has a directive to restore
+        cluster = Cluster(0, (1, 0, 0), slot_counts=(2, 8191, 8191), cluster_allow_replica_migration=follows)
         leaving = cluster.shards[0][0]
         cluster.ask_all(leaving, [("SET", tag_of(slot), slot) for slot in range(2)])
         return Invocation(cluster, "del-node", [leaving.id, "--yes", *protocol], first=cluster.shards[1][0])
 
     cluster = check_converges(prepare, describe=state_and_redirects)
     assert [shard[0].view.myself.slot_count for shard in cluster.shards] == [0, 8192, 8192]
+
+
+@pytest.mark.parametrize("durable_replicas", [0, 1])
+def test_a_drained_primary_copies_no_data_of_another_shard(durable_replicas):
+    cluster = Cluster(0, (1, 1, 1), appendonly=True, cluster_durable_replicas=durable_replicas)
+    leaving, replica = cluster.shards[0]
+    cluster.ask(leaving, "SET", tag_of(0), "kept")
+    roles = set()
+    leaving.after_turn = lambda node: roles.add(node.view.myself.is_primary)
+    status, report = run_tool(cluster, "del-node", leaving.id, "--yes", first=cluster.shards[1][0])
+    assert (status, roles) == (0, {True})
+    assert not any("writes" in text for text in report["warnings"])
+    assert cluster.ask(replica, "CONFIG", "GET", "cluster-allow-replica-migration")[1] == "yes"
 
 
 @pytest.mark.parametrize("spelling", ["address", "name", "ID, through itself"])
