@@ -16,6 +16,7 @@ from urllib.request import ProxyHandler, build_opener
 import pytest
 import redis
 
+from tests.cli.slots.slot_keys import keys_in_slots
 from tests.cli.transcripts import GUIDES
 from tests.processes.compose.engine import HOST_GATEWAY, run
 from tests.processes.compose.image import DEPLOY, build_release
@@ -136,7 +137,8 @@ class GuideTrial:
 
     def _check_reshard_with_redis_cli(self) -> None:
         """redis-cli moves the source's first slot, and gives MIGRATE the target's published address."""
-        key = "{06S}in slot 0"
+        first = min(start for start, _, owner, *_ in ask(7006, "CLUSTER", "SLOTS") if owner[1] == 7006)
+        (key,) = keys_in_slots(range(first, first + 1), 1)
         assert ask(7006, "SET", key, key) == "OK"
         source, target = (ask(port, "CLUSTER", "MYID") for port in (7006, 7000))
         self._terminal.type("shoal check --strict")
