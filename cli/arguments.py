@@ -78,10 +78,10 @@ def build_parser(only: str | None = None) -> SubcommandParser:
             local.Ls(),
             local.Status(),
             local.Logs(),
-            local.Scale(),
+            throwaway.Scale() if run_folder() else local.Scale(),
         ),
         "act on one local node": tuple(
-            throwaway.OnNode(each.name, each.summary) if run_folder() else each
+            throwaway.OnNode(each.name) if run_folder() else each
             for each in local.NODE_COMMANDS
         ),
         "send commands": (standalone.Shell(), inspecting.Call()),

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from argparse import REMAINDER, ArgumentParser, ArgumentTypeError, Namespace
+from argparse import REMAINDER, SUPPRESS, ArgumentParser, ArgumentTypeError, Namespace
 from collections.abc import Callable
 from functools import partial
 from typing import Any
@@ -18,8 +18,9 @@ from shoal.cli.console.argument_values import (
     seconds,
 )
 from shoal.cli.console.output import Json, Printer
+from shoal.cli.console.wording import count
 from shoal.cli.declarations.command import Declaration, Subparsers, add_command
-from shoal.cli.declarations.shared_options import add_emulate_option, add_login_options
+from shoal.cli.declarations.shared_options import add_emulate_option, add_login_options, add_option
 from shoal.cli.errors import CliError
 from shoal.cli.local.current_run import ENDED, VARIABLE, run_folder
 from shoal.support.systems import CAN_RUN_NODES, NEEDS_POSIX
@@ -272,9 +273,9 @@ class Partition(_InsideRun):
 class OnNode(_InsideRun):
     """Takes the place of `local.OnNode` inside a run."""
 
-    def __init__(self, name: str, summary: str) -> None:
+    def __init__(self, name: str) -> None:
         self.name = name
-        self.summary = summary
+        self.summary = f"{name} one node of this run"
 
     def add_options(self, parser: ArgumentParser) -> None:
         _add_target(parser)
@@ -285,6 +286,27 @@ class OnNode(_InsideRun):
         node: dict[str, Json] = _ask("on_node", verb=self.name, **_target(options))
         printer.ok(f"{_DONE[self.name]} node {node['address']}.")
         return node
+
+
+class Scale(_InsideRun):
+    """Takes the place of `local.Scale` inside a run."""
+
+    name = "scale"
+    summary = "add or remove shards of this run's cluster, and keep its data"
+    examples = "  shoal scale --primaries 4"
+
+    def add_options(self, parser: ArgumentParser) -> None:
+        add_option(
+            parser, "primaries", type=positive, required=True, help="how many; the newest shards go first"
+        )
+        add_option(parser, "yes", action="store_true", help=SUPPRESS)  # a script for `shoal up` may give it
+        parser.set_defaults(database=None)
+        add_login_options(parser)
+
+    def perform(self, options: Namespace, printer: Printer) -> dict[str, Json]:
+        addresses = _ask("scale", primaries=options.primaries)
+        printer.ok(f"The cluster has {count(options.primaries, 'shard')}.")
+        return {"primaries": options.primaries, "addresses": addresses}
 
 
 INSIDE_RUN = (

@@ -7,8 +7,8 @@ from __future__ import annotations
 
 import math
 from abc import ABC, abstractmethod
-from collections.abc import Iterable, Iterator, Sequence
-from contextlib import AbstractContextManager, closing, contextmanager
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import AbstractContextManager, closing, contextmanager, suppress
 from typing import Any, Literal, get_args
 
 from shoal.cli.embedded.errors import Error
@@ -34,6 +34,7 @@ RESUBSCRIBE_MS = 1500
 _DEFAULT_ERROR = "ERR simulated fault"
 _NO_MATCH = "no such command ran that it can affect (a client may send another, such as INCRBY for INCR)"
 _MAX_SECONDS = 86400
+_Members = Callable[[], list[NodeProcess]]
 
 
 class NeverFiredError(Error, AssertionError):
@@ -73,16 +74,15 @@ class CommandFaults(ABC):
         """
         options = _selection(command, key, count, skip) | _effect(kind, error, seconds)
         target = (command or "any command") + ("" if key is None else f" with the key {key!r}")
-        return _fault(self._processes, kind, options, target)
+        return _fault(lambda: self._processes, kind, options, target)
 
     @contextmanager
     def record(self) -> Iterator[list[tuple[str, ...]]]:
         """Give a list that has the clients' commands when the `with` block ends, such as `("GET", "key")`."""
         commands: list[tuple[str, ...]] = []
-        processes = self._processes
-        with closing(Rule(processes[0].node_dir.parent, "record")) as rule:
+        with closing(Rule(self._processes[0].node_dir.parent, "record")) as rule:
             try:
-                with _in_force(processes, rule):
+                with _in_force(lambda: self._processes, rule):
                     yield commands
             finally:
                 commands += [tuple(each.words) for each in rule.read() if not each.is_in_script]
@@ -137,13 +137,14 @@ def _effect(kind: str, error: str | None, seconds: float | None) -> dict[str, An
 
 
 @contextmanager
-def _fault(processes: list[NodeProcess], kind: str, options: dict[str, Any], target: str) -> Iterator[None]:
+def _fault(members: _Members, kind: str, options: dict[str, Any], target: str) -> Iterator[None]:
     """Apply a fault within the block, and raise NeverFiredError if it hits no command."""
     __tracebackhide__ = True
+    processes = members()
     with closing(Rule(processes[0].node_dir.parent, kind, **options)) as rule:
-        with _in_force(processes, rule):
+        with _in_force(members, rule):
             yield
-            was_reset = rule not in processes[0].rules
+            was_reset = all(rule not in process.rules for process in processes)
         if rule.matches <= options["skip"]:
             reason = f"all {rule.matches} matches were skipped" if rule.matches else _NO_MATCH
             reason = "a reset has ended it" if was_reset else reason
@@ -151,8 +152,9 @@ def _fault(processes: list[NodeProcess], kind: str, options: dict[str, Any], tar
 
 
 @contextmanager
-def _in_force(processes: Sequence[NodeProcess], rule: Rule) -> Iterator[None]:
-    """Apply a rule on these nodes within the block."""
+def _in_force(members: _Members, rule: Rule) -> Iterator[None]:
+    """Apply a rule on a group's nodes within the block. A node that joins meanwhile copies it."""
+    processes = members()
     for process in processes:
         process.rules.insert(0, rule)  # the innermost block comes first
         process.are_rules_reset = False
@@ -160,6 +162,8 @@ def _in_force(processes: Sequence[NodeProcess], rule: Rule) -> Iterator[None]:
         _apply(processes)
         yield
     finally:
+        with suppress(Error):  # the group may have stopped
+            processes = members()
         for process in processes:
             if rule in process.rules:
                 process.rules.remove(rule)

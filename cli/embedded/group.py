@@ -56,6 +56,8 @@ class NodeGroup(CommandFaults):
         self._password = password or None
         self._directives = render(config or {})
         self._nodes: dict[NodeProcess, Node] = {}
+        self._first_nodes: dict[NodeProcess, Node] = {}
+        """The nodes at the start, to which a reset returns."""
         self._cleanup = ExitStack()
         self._snapshot = None if snapshot is None else Path(snapshot).absolute()
         self._contents: dict[Path, SnapshotContents] = {}
@@ -124,6 +126,7 @@ class NodeGroup(CommandFaults):
             cleanup.callback(shutil.rmtree, root, ignore_errors=True)
             self._tls = GroupTls(root) if self._uses_tls else None
             self._nodes = {process: Node(process) for process in self._create(root, cleanup)}
+            self._first_nodes = dict(self._nodes)
             cleanup.callback(self._nodes.clear)
             for process in self._nodes:
                 cleanup.callback(process.kill)
@@ -192,11 +195,11 @@ class NodeGroup(CommandFaults):
         """Delete all keys or return to the snapshot, set the clock back and undo all faults.
 
         This empties all databases, deletes what SAVE wrote, and ends a CLIENT PAUSE. After a fault on a node,
-        it starts new processes at the same addresses. Scripts, functions, users and settings last as long
-        as their process.
+        it starts new processes at the same addresses, and a cluster gets its first shards back. Scripts,
+        functions, users and settings last as long as their process.
         """
         self._read_snapshot()
-        for process in self._processes:
+        for process in self._first_nodes:
             process.setup = None
         with suppress(Error):  # a node that hangs is replaced below
             self._end_rules()
@@ -208,8 +211,11 @@ class NodeGroup(CommandFaults):
         self._clear()
 
     def _rebuild(self) -> None:
-        """Replace all processes by new ones without files, at the same addresses."""
+        """Replace all processes by new ones without files, at the addresses of the start."""
         self._needs_rebuild = True
+        self._discard([process for process in self._processes if process not in self._first_nodes])
+        self._nodes.clear()
+        self._nodes.update(self._first_nodes)
         for process in self._processes:
             process.kill()
             process.clock = Clock(self._follows_clock)
@@ -217,6 +223,14 @@ class NodeGroup(CommandFaults):
             shutil.rmtree(process.node_dir, ignore_errors=True)
         NodeProcess.launch_all(self._processes)
         self._bring_up()
+
+    def _discard(self, processes: list[NodeProcess]) -> None:
+        """Kill these nodes, delete their files, and take them out of the group."""
+        for process in processes:
+            process.kill()
+            process.rules = []
+            shutil.rmtree(process.node_dir, ignore_errors=True)
+            del self._nodes[process]
 
     def _clear(self) -> None:
         """Reset the data and the clock of the running nodes."""
@@ -350,7 +364,7 @@ def reset_between_tests(group: NodeGroup) -> None:
     if group._has_faults:
         for process in group._processes:
             process.prepare_for_crash()
-    setups = {process: process.setup for process in group._processes if process.setup}
+    setups = {process: process.setup for process in group._first_nodes if process.setup}
     group.reset()
     for process, commands in setups.items():
         for command in commands:

@@ -6,7 +6,7 @@ from contextlib import ExitStack
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from shoal.cli.embedded.cluster import ClusterNodes
+from shoal.cli.embedded.cluster_nodes import ClusterNodes
 from shoal.cli.embedded.directives import Config
 from shoal.cli.embedded.errors import require_redis_py
 from shoal.cli.embedded.group import PathName

@@ -6,7 +6,8 @@ import os
 from contextlib import ExitStack, closing, suppress
 from typing import Any
 
-from shoal.cli.embedded.cluster import ClusterNodes
+from shoal.cli.embedded.cluster import Cluster
+from shoal.cli.embedded.cluster_nodes import ClusterNodes
 from shoal.cli.embedded.errors import Error
 from shoal.cli.embedded.faults import NeverFiredError, on_all_nodes
 from shoal.cli.embedded.group import processes_of
@@ -31,7 +32,6 @@ class Actions:
     def __init__(self, server: Throwaway) -> None:
         self._server = server
         self._group = server.group
-        self._processes = dict(zip(self._group.nodes, processes_of(self._group), strict=True))
         self._faults: list[ExitStack] = []
         self._never_fired: list[str] = []
         self._recording = ExitStack()
@@ -173,6 +173,20 @@ class Actions:
     def do_heal(self) -> None:
         self._cluster.heal()
 
+    def do_scale(self, primaries: int) -> list[str]:
+        """Add shards, or remove the newest. Returns the addresses of all nodes."""
+        cluster = self._group
+        if not isinstance(cluster, Cluster):
+            raise Error("only a cluster can have other shards; give shoal run --cluster or --plain")
+        try:
+            while self._server.primaries < primaries:
+                cluster.add_shard()
+            while self._server.primaries > primaries:
+                cluster.remove_shard()
+        finally:
+            self._server.publish()
+        return list(map(str, self._processes.values()))
+
     def do_find_problem(self) -> str:
         """Return why the server is not ok, or an empty string.
 
@@ -182,6 +196,10 @@ class Actions:
         if isinstance(self._group, Server):
             return "" if processes[0].is_responsive else f"{processes[0]} is down or paused"
         return find_problem(processes)
+
+    @property
+    def _processes(self) -> dict[Node, NodeProcess]:
+        return dict(zip(self._group.nodes, processes_of(self._group), strict=True))
 
     @property
     def _cluster(self) -> ClusterNodes:

@@ -7,7 +7,8 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
 
-from shoal.cli.embedded.cluster import Cluster, FixedPorts, fix_ports
+from shoal.cli.embedded.cluster import Cluster
+from shoal.cli.embedded.cluster_nodes import FixedPorts, fix_ports
 from shoal.cli.embedded.exports import read_field
 from shoal.cli.embedded.group import processes_of
 from shoal.cli.embedded.server import Server
@@ -58,7 +59,7 @@ class Throwaway:
         self._uses_primary_endpoint = request.single_shard and not self._is_plain
         self.database = FIRST_DATABASE if self._is_plain else 0
         """The database in the URL."""
-        self.primaries = 1
+        self._replicas = 0
         self.group: Server | SingleShard | Cluster
         config = _directives(request, folder)
         options: dict[str, Any] = {
@@ -72,18 +73,23 @@ class Throwaway:
             return
         usual_replicas = 2 if request.durable or request.single_shard else 1
         replicas = usual_replicas if request.replicas is None else request.replicas
+        self._replicas = replicas
         options |= {"replicas": replicas, "durable": request.durable, "plain": self._is_plain}
         if request.single_shard:
             self.group = SingleShard(**options)
         else:
-            self.primaries = request.primaries or 3
-            self.group = Cluster(primaries=self.primaries, **options)
+            self.group = Cluster(primaries=request.primaries or 3, **options)
         if self._uses_primary_endpoint:
             fix_ports(self.group, FixedPorts(primary_endpoint=request.port))
         elif self._is_plain:
             fix_ports(self.group, FixedPorts(proxy=request.port))
         else:
             fix_ports(self.group, FixedPorts(first_node=request.port))
+
+    @property
+    def primaries(self) -> int:
+        """The present number of shards."""
+        return len(self.group.nodes) // (1 + self._replicas)
 
     @property
     def url(self) -> str:
@@ -120,14 +126,15 @@ class Throwaway:
             (folder / SOCKET_FILE).symlink_to(folder / NODES_LINK / socket_file)
             if self.group.cacert:
                 (folder / certificates.FOLDER).symlink_to(folder / NODES_LINK / certificates.FOLDER)
-            for node in nodes:
-                node_directory(folder, node.port).symlink_to(node.node_dir)
+        for node in nodes:
+            if not (link := node_directory(folder, node.port)).is_symlink():
+                link.symlink_to(node.node_dir)
         has_shared_port = self._is_plain or self._uses_primary_endpoint
         state = LocalCluster(
             LOCAL_HOST,
             tuple(node.port for node in nodes),
             self.primaries,
-            len(nodes) // self.primaries - 1,
+            self._replicas,
             formed=True,
             processes=tuple(
                 replace(identify(pid), is_asleep=node.is_paused) if (pid := node.pid) else NO_PROCESS

@@ -237,6 +237,19 @@ def test_a_node_of_a_cluster_is_named_by_a_key(place):
     place.passes(script, "--primaries", "2", "--replicas", "0")
 
 
+def test_a_run_adds_and_removes_a_shard(place):
+    script = """
+    is OK shoal cli SET b kept
+    says 'has 2 shards' shoal scale --primaries 2
+    says 'in 2 ' shoal info
+    shoal status
+    says 'has 1 shard' shoal scale --primaries 1
+    is kept app GET b
+    fails 'only a cluster' shoal run shoal scale --primaries 2
+    """
+    place.passes(script, "--primaries", "1", "--replicas", "0")
+
+
 def test_exploring_reruns_the_command_and_a_baseline_accepts_its_findings(place):
     script = 'shoal cli MGET a b; test "$(shoal cli --raw INCR n || shoal cli --raw INCR n)" = 1'
     command = ("--", "sh", "-c", script)

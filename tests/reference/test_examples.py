@@ -21,7 +21,7 @@ pytestmark = pytest.mark.processes
 def test_the_python_examples_pass(tmp_path: Path) -> None:
     extract("reference/python-api.md", tmp_path)
     extract("reference/plain-port.md", tmp_path)
-    assert "5 passed" in run_pytest(tmp_path)
+    assert "6 passed" in run_pytest(tmp_path)
 
 
 @pytest.fixture
