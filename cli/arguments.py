@@ -81,8 +81,7 @@ def build_parser(only: str | None = None) -> SubcommandParser:
             throwaway.Scale() if run_folder() else local.Scale(),
         ),
         "act on one local node": tuple(
-            throwaway.OnNode(each.name) if run_folder() else each
-            for each in local.NODE_COMMANDS
+            throwaway.OnNode(each.name) if run_folder() else each for each in local.NODE_COMMANDS
         ),
         "send commands": (standalone.Shell(), inspecting.Call()),
         "watch and explain": (

@@ -13,7 +13,6 @@ from shoal.cli.errors import CliError
 from shoal.cli.local.journal import Journal
 from shoal.cli.migration.capacity import require_durable_replicas, require_room
 from shoal.cli.migration.key_mover import MigrateOptions
-from shoal.cli.migration.plan_runner import move_slots
 from shoal.cli.migration.preparation import (
     RESUMING,
     require_movable,
@@ -27,6 +26,7 @@ from shoal.cli.planning.display import NOTHING_MOVED, report_dry_run, show_outco
 from shoal.cli.planning.planner import Plan
 from shoal.cli.planning.proposal import Proposal, no_room, propose
 from shoal.cli.planning.request import for_shares
+from shoal.cli.planning.stages import move_in_stages
 from shoal.cli.topology.discovery import Cluster, open_cluster
 from shoal.cli.topology.liveness import known_ids
 from shoal.cli.topology.planned import with_moves
@@ -85,7 +85,7 @@ async def run_rebalance(
         warn_of_emptied_primaries(view, moves, printer)
         ends_single_shard = check_may_split(view, printer)
         await require_durable_replicas(cluster, moves, printer, dry_run=dry_run)
-        await require_room(cluster, moves, printer, force=force)
+        await require_room(cluster, proposal.stages[0], printer, force=force)
         await warn_of_plan(cluster, with_moves(view, moves), printer)
         if dry_run:
             report_dry_run(moves, outcome, printer)
@@ -93,9 +93,11 @@ async def run_rebalance(
         if ends_single_shard and not confirm(printer, "Split this shard?", assume_yes=yes):
             printer.document(NOTHING_MOVED)
             return
-        journal.save(encode_plan(view, moves))
+        if len(proposal.stages) == 1:  # a journal does not keep their order, so a rerun plans the rest anew
+            journal.save(encode_plan(view, moves))
         with journal.kept_alive():
-            printer.document(await move_slots(cluster, moves, printer, options, force=force) | outcome)
+            moved = await move_in_stages(cluster, proposal.stages, printer, options, force=force)
+        printer.document(moved | outcome)
         journal.delete()
 
 

@@ -38,10 +38,11 @@ from shoal.cli.network.client import Credentials
 from shoal.cli.planning.display import report_dry_run, show_plan
 from shoal.cli.planning.proposal import Proposal, no_room, propose
 from shoal.cli.planning.request import for_shares
-from shoal.cli.tasks import POLL_SECONDS
+from shoal.cli.planning.stages import move_in_stages
+from shoal.cli.rolling.handover import take_over
 from shoal.cli.topology.discovery import Cluster, expect_ok, open_cluster
 from shoal.cli.topology.info_fields import needed_replicas
-from shoal.cli.topology.readiness import SERVING_TIMEOUT, read_state
+from shoal.cli.topology.readiness import read_state
 from shoal.cli.topology.single_shard import check_may_split
 from shoal.cli.topology.views import LiveNode, Topology
 from shoal.cluster.plans import Move
@@ -190,7 +191,7 @@ class Scaler:
                 proposal = await self._plan(cluster, shards, primaries, new, moves)
                 moves = proposal.moves
                 outcome |= await show_plan(cluster, proposal, self.printer)
-                measurable = [move for move in moves if move.target not in new]
+                measurable = [move for move in proposal.stages[0] if move.target not in new]
                 await require_room(cluster, measurable, self.printer, force=self.force)
             report_dry_run(moves, outcome, self.printer)
 
@@ -215,17 +216,17 @@ class Scaler:
             if len(shards) < primaries:
                 raise CliError("a new primary has become a replica, because cluster-layout needs one")
             proposal = await self._plan(cluster, shards, primaries)
-            if not (moves := proposal.moves):
+            if not proposal.moves:
                 return
             await show_plan(cluster, proposal, self.printer)
-            await require_room(cluster, moves, self.printer, force=self.force)
+            await require_room(cluster, proposal.stages[0], self.printer, force=self.force)
             leaving = [shard for shard in shards[primaries:] if shard.primary.entry.ranges]
             for node in (node for shard in leaving for node in (shard.primary, *shard.replicas)):
                 # Otherwise they would follow their last slot, and copy its new owner's data for nothing.
                 await cluster.connection(node.id).call(
                     "CONFIG", "SET", "cluster-allow-replica-migration", "no"
                 )
-            await move_slots(cluster, moves, self.printer, self.options, force=self.force)
+            await move_in_stages(cluster, proposal.stages, self.printer, self.options, force=self.force)
 
     async def shrink(self, primaries: int, replicas: int) -> None:
         """Remove the surplus shards, which must have no slots, and then the surplus replicas."""
@@ -346,12 +347,7 @@ class Scaler:
                 continue
             self.printer.step(f"Making {node.address} the primary of its shard")
             async with self.open() as cluster:
-                await cluster.connection(node.id).call("CLUSTER", "FAILOVER")
-                deadline = trio.current_time() + SERVING_TIMEOUT
-                while (await cluster.load()).find(node.entry.primary_id or "").is_primary:
-                    if trio.current_time() > deadline:
-                        raise CliError(f"{node.address} did not take over; see shoal why {first}")
-                    await trio.sleep(POLL_SECONDS)
+                await take_over(cluster, node)
             await self.read_when_ready()
 
     @contextmanager

@@ -10,6 +10,7 @@ These ask the cluster:
 
 - proposal.py: measures a cluster with measurements.py, and plans for it.
 - display.py: shows a plan. obstacles.py explains one that stays uneven.
+- stages.py: runs a plan that needs the memory which its first moves free.
 
 This package may import `migration`, `observe`, `topology`, `network` and `console`.
 """

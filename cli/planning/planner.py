@@ -12,14 +12,16 @@ The rule:
    use it only if it is clearly more even. Either way, if all other slots are as good as empty, even out their
    number.
 4. Keep the result only if it is clearly more even than before, and then go back to 1.
+5. The moves so far run together, so slots that leave a shard have made no room there. If the result is uneven
+   and they free memory, plan a further stage from the result, which runs after them.
 
-Why a second plan is empty: the last round has started from the final slot map, and found nothing. The
-exception is a full shard that has given data away, because its memory counts as free only in the next plan.
+Why a second plan is empty: the last round has started from the final slot map and the final free memory, and
+found nothing.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from shoal.cli.planning.draft import Draft, Model
@@ -30,6 +32,7 @@ from shoal.cluster.plans import Move
 
 _MOST_ROUNDS = 12
 """A bound on the time. Most plans take one round, and a second that finds nothing."""
+_MOST_STAGES = 20
 _LEAST_GAIN = 0.002
 """Whatever the threshold, measured costs must change by this part of a share."""
 _ROUNDING = 1e-9
@@ -37,7 +40,8 @@ _ROUNDING = 1e-9
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    moves: tuple[Move, ...] = ()
+    stages: tuple[tuple[Move, ...], ...] = ()
+    """The moves of one stage may run in any order. Each stage must wait for the one before."""
     is_complete: bool = True
     """False if slots that must move fit nowhere."""
     is_even: bool = True
@@ -47,9 +51,44 @@ class Plan:
     full: tuple[str, ...] = ()
     """The shards that stay below their shares for lack of memory."""
 
+    @property
+    def moves(self) -> tuple[Move, ...]:
+        return tuple(move for stage in self.stages for move in stage)
+
 
 def plan_slots(request: Request) -> Plan:
     """Plan the moves for a request, in which some weight must be above 0."""
+    stages: list[tuple[Move, ...]] = []
+    for _ in range(_MOST_STAGES):
+        plan = _plan_stage(request)
+        stages += plan.stages
+        if plan.is_even or not any(_frees_useful_memory(request, move) for move in plan.moves):
+            break
+        request = _after(request, plan.moves)
+    return replace(plan, stages=tuple(stages))
+
+
+def _frees_useful_memory(request: Request, move: Move) -> bool:
+    source = move.source
+    return source in request.free and bool(request.weights[source]) and source not in request.closed
+
+
+def _after(request: Request, moves: Sequence[Move]) -> Request:
+    """Return the request as it is once these moves have run."""
+    slots = {shard: set(own) for shard, own in request.slots.items()}
+    free = dict(request.free)
+    for move in moves:
+        slots[move.source].difference_update(move.slots)
+        slots[move.target].update(move.slots)
+        size = sum(request.sizes.get(slot, 0) for slot in move.slots)
+        for shard, gain in ((move.source, size), (move.target, -size)):
+            if shard in free:
+                free[shard] += gain
+    return replace(request, slots={shard: sorted(own) for shard, own in slots.items()}, free=free)
+
+
+def _plan_stage(request: Request) -> Plan:
+    """Plan the moves that fit into the memory which is free before any of them."""
     if not any(request.slots.values()):
         return Plan()
     model = Model(request)
@@ -63,12 +102,13 @@ def plan_slots(request: Request) -> Plan:
         if not _is_clearly_better(result, draft):
             break
         draft = Draft(model, result.owner)  # without the rounding errors that a second plan would not have
+    stages = (moves,) if (moves := _moves(draft)) else ()
     if _is_even(draft):
-        return Plan(_moves(draft))
+        return Plan(stages)
     below = [shard for shard in model.staying if draft.level(shard) < model.mean_level * (1 - _margin(model))]
     blocked = tuple(shard for shard in below if shard in full)
     return Plan(
-        _moves(draft),
+        stages,
         is_complete=not (draft.stranded or request.is_exact),
         is_even=False,
         oversized=_oversized(draft, was_free=not (blocked or request.fixed or request.closed)),

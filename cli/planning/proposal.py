@@ -34,6 +34,12 @@ class Proposal:
     def moves(self) -> list[Move]:
         return [*self.started, *self.plan.moves]
 
+    @property
+    def stages(self) -> list[list[Move]]:
+        """The moves by stage. Only a plan in which a shard both gives and takes can have more than one."""
+        first, *later = self.plan.stages or ((),)
+        return [[*self.started, *first], *map(list, later)]
+
 
 async def propose(
     cluster: Cluster,

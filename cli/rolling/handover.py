@@ -91,7 +91,7 @@ async def hand_over(cluster: Cluster, primary: LiveNode, printer: Printer) -> No
     """Promote the best replica of a primary that is about to stop."""
     successor = await choose_replica(cluster, primary, Mode.NORMAL)
     printer.step(f"Handing over from {primary.address} to {successor.address}")
-    await _take_over(cluster, successor)
+    await take_over(cluster, successor)
     if (await read_info(cluster.connection(primary.id), "clients")).get("connected_clients") != "1":
         await trio.sleep(_REDIRECT_SECONDS)
 
@@ -99,10 +99,11 @@ async def hand_over(cluster: Cluster, primary: LiveNode, printer: Printer) -> No
 async def hand_back(cluster: Cluster, former_primary: LiveNode, printer: Printer) -> None:
     """Promote a former primary, which must be a replica that is in sync."""
     printer.step(f"Handing back to {former_primary.address}")
-    await _take_over(cluster, former_primary)
+    await take_over(cluster, former_primary)
 
 
-async def _take_over(cluster: Cluster, replica: LiveNode) -> None:
+async def take_over(cluster: Cluster, replica: LiveNode) -> None:
+    """Promote a replica, and wait until the other nodes follow it."""
     primary = cluster.view.find(replica.entry.primary_id or "")
     try:
         await promote(cluster, replica, Mode.NORMAL, _FAILOVER_SECONDS)

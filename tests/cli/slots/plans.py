@@ -43,7 +43,7 @@ def after(request: Request, plan: Plan) -> Request:
     slots = {shard: set(own) for shard, own in request.slots.items()}
     free = dict(request.free)
     for move in plan.moves:
-        assert move.slots and set(move.slots) <= set(request.slots[move.source]) & slots[move.source]
+        assert move.slots and set(move.slots) <= slots[move.source]
         slots[move.source] -= set(move.slots)
         slots[move.target] |= set(move.slots)
         for shard, sign in ((move.source, 1), (move.target, -1)):

@@ -9,7 +9,7 @@ import pytest
 
 from shoal.cli.errors import CliError
 from shoal.cli.planning.measurements import steady_times
-from shoal.cli.planning.planner import plan_slots
+from shoal.cli.planning.planner import Plan, plan_slots
 from shoal.cli.planning.request import Request, for_count, for_slots
 from shoal.cluster.plans import Move
 from shoal.cluster.slots import SLOT_COUNT
@@ -53,18 +53,21 @@ def test_a_second_plan_is_empty_and_only_weight_zero_empties_a_shard(shape):
 
 
 @all_shapes
-def test_no_plan_exceeds_a_limit_and_a_second_one_only_uses_memory_that_the_first_has_freed(shape):
+def test_under_tight_memory_no_plan_exceeds_a_limit_and_a_second_one_is_empty(shape):
     for rng in map(Random, range(25)):
         request = changed_cluster(shape, rng)
         average = sum(request.sizes.values()) // len(request.slots)
         free = {shard: average * rng.choice((0, 0.1, 0.5, 1, 3)) for shard in request.slots}
         request = replace(request, free=free)
         plan = plan_slots(request)
-        left = dict(free)
-        for move in plan.moves:  # in any order, all slots may arrive before one leaves
-            left[move.target] -= sum(request.sizes[slot] for slot in move.slots)
-        assert min(left.values()) >= 0
-        assert plan_slots(replace(after(request, plan), free=left)).moves == ()
+        for stage in plan.stages:
+            left = dict(request.free)
+            for move in stage:  # in any order, all slots may arrive before one leaves
+                assert set(move.slots) <= set(request.slots[move.source])
+                left[move.target] -= sum(request.sizes[slot] for slot in move.slots)
+            assert min(left.values()) >= 0
+            request = after(request, Plan((stage,)))
+        assert plan_slots(request).moves == ()
 
 
 def best_possible(costs: list[int], weights: list[int]) -> float:

@@ -55,6 +55,17 @@ def test_a_rebalance_stops_at_a_memory_limit_unless_it_is_forced():
     assert forced["shards"][0]["id"] == first.id
 
 
+def test_a_full_shard_takes_its_share_once_it_has_given_away_a_large_slot():
+    cluster = Cluster(0, (0, 0))
+    full = cluster.nodes[0]
+    cluster.ask_all(full, [("SET", f"{tag_of(key % 2)}{key}", "x" * 20_000) for key in range(20)])
+    fill(cluster, range(9000, 13_000, 1000), 60_000)
+    leave_room(cluster, full, 1000)
+    status, report = run_tool(cluster, "rebalance", "--by", "keys")
+    assert (status, report["moved_keys"], key_counts(cluster)) == (0, 12, [12, 12])
+    assert run_tool(cluster, "rebalance", "--by", "keys")[1]["moves"] == []
+
+
 @pytest.mark.parametrize(
     ("by", "sizes", "named"),
     [("keys", [1] * 9, {"hash_tag": "user"}), ("bytes", [1, 9000, 1], {"key": "{user}1"})],
