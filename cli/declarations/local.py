@@ -40,7 +40,7 @@ if TYPE_CHECKING:
     from shoal.cli.local.inventory import LocalServer
     from shoal.cli.network.client import Credentials
 
-_HEALTH_SECONDS = 60
+_HEALTH_SECONDS = 180
 _NEEDS_COMMAND = "For any other cluster, add a command such as: --command 'docker compose restart'"
 
 

@@ -26,6 +26,7 @@ from shoal.cli.topology.readiness import (
 from shoal.cli.topology.views import LiveNode, Topology
 
 _POLL_SECONDS = 0.05
+_EXPLAIN_EVERY_SECONDS = 15.0
 
 
 def _expect_nothing(states: InfoByNode) -> str:
@@ -50,11 +51,15 @@ async def wait_until_healthy(
 
     async def poll() -> InfoByNode:
         nonlocal problem
+        explained_at = trio.current_time()
         while True:
             states, problem = await find_problem(cluster, members)
             problem = find_missing_change(states) or problem
             if not problem:
                 return states
+            if trio.current_time() >= explained_at + _EXPLAIN_EVERY_SECONDS:
+                explained_at = trio.current_time()
+                printer.line(f"Waiting, because {problem}")
             await trio.sleep(_POLL_SECONDS)
             await pause_between_polls(len(members))
 
