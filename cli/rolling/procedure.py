@@ -133,6 +133,8 @@ class RollingRestart:
         self._journal.save(asdict(self._origin))
         try:
             with self._journal.kept_alive():
+                for done in sorted(self._members - {node.id for node in pending}):
+                    await self._hand_back(done)  # an earlier run may have stopped before that step
                 for number, node in enumerate(pending, 1):
                     await self._hand_over(node.id)
                     await self._restart(node.id, f"{number} of {len(pending)}")

@@ -111,7 +111,10 @@ def test_a_failure_stops_it_and_a_second_run_restarts_the_rest_and_restores_the_
         run_tool(cluster, "restart", *ROLL)
     assert machines.restarted == [first_replica, second_replica] and cluster.owner_of(0) is first_replica
     setattr(machines, stage, lambda node: None)
+    owners = {}
+    machines.before = lambda node: owners.update({node: cluster.owner_of(0)})
     assert run_tool(cluster, "restart", *ROLL)[0] == 0
+    assert owners[second] is first, "only one role is away at a time"
     assert machines.restarted[2:] == [first, second] and roles(cluster) == before
     assert len(run_tool(cluster, "restart", *ROLL, "--dry-run")[1]["order"]) == 4, "that is a new request"
 
