@@ -253,7 +253,7 @@ def print_summary(view: Topology, printer: Printer, *, whole: bool = True) -> No
     for node in primaries:
         amounts = {"key": node.keys, "slot": node.slot_count, "replica": len(view.replicas_of(node.id))}
         columns = " | ".join(_amount(number, noun, printer) for noun, number in amounts.items())
-        printer.line(f"{with_names(str(node.address), view, printer)} ({node.id[:8]}...) -> {columns}.")
+        printer.paragraph(f"{with_names(str(node.address), view, printer)} ({node.id[:8]}...) -> {columns}.")
     keys = sum(node.keys for node in primaries)
     total = f"{_amount(keys, 'key', printer)} in {_amount(len(primaries), 'primary', printer)}."
     show = printer.ok if whole else printer.line
