@@ -3,19 +3,21 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 from math import inf
 
 import trio
 
-from shoal.cli.errors import CliError
+from shoal.cli.errors import CliError, ConnectionLostError
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import Credentials
 from shoal.cli.sizes.ranking import NodeSizes, Sizes, rank
 from shoal.cli.sizes.sampling import Budget, sample_slots, scan_keys
 from shoal.cli.sizes.tally import Estimate
 from shoal.cli.tasks import for_each
-from shoal.cli.topology.discovery import Cluster
+from shoal.cli.topology.discovery import Cluster, read_info
+from shoal.cli.topology.info_fields import keys_by_database
 from shoal.cli.topology.key_counts import count_keys, read_slot_statistic
 from shoal.cli.topology.standalone import StandaloneGroup, open_any
 from shoal.cli.topology.views import LiveNode
@@ -42,8 +44,11 @@ async def survey_sizes(
             return rank([await survey.measure(view.nodes[0], cluster.node.keys)])
 
         async def measure(node: LiveNode) -> NodeSizes:
-            first = node.keys - sum(node.other_databases.values())
-            return await survey.measure(node, {0: first, **node.other_databases})
+            databases = {0: node.keys - sum(node.other_databases.values())}
+            with suppress(ConnectionLostError):  # measuring then fails too, and reports it
+                # The view lacks the databases of Valkey, which shards them like database 0.
+                databases |= keys_by_database(await read_info(cluster.connection(node.id), "keyspace"))
+            return await survey.measure(node, databases)
 
         owners = [node for node in view.primaries if survey.slots_of(node)]
         owners.sort(key=lambda node: node.address)

@@ -22,6 +22,7 @@ from tests.cli.terminals import COLUMNS, on_terminal
 from tests.observing.tools import PATIENT
 from tests.processes.launcher import SHOAL
 from tests.processes.nodes import running_cluster, running_node
+from tests.support.patience import DEADLINE_SECONDS
 from tests.support.peers import REDIS88_SERVER, VALKEY9_SERVER, needs
 from tests.support.ports import HOST
 
@@ -110,7 +111,8 @@ def test_countless_prefixes_are_merged_without_losing_bytes(monkeypatch):
 
 @pytest.mark.processes
 @pytest.mark.parametrize("server", SERVERS)
-def test_a_huge_key_and_a_hash_tag_make_the_largest_slots(tmp_path, server):
+def test_a_huge_key_and_a_hash_tag_make_the_largest_slots(tmp_path, monkeypatch, server):
+    monkeypatch.setattr("shoal.cli.commands.top.SAMPLE_SECONDS", DEADLINE_SECONDS)
     with running_cluster(tmp_path, 1, command=server) as (node,), filled(node) as client:
         usage = client.memory_usage(HUGE)
         users = 9000 * client.memory_usage("user:1000")
@@ -178,3 +180,15 @@ def test_whole_databases_a_terminal_and_a_missing_shard():
         partial = shoal("top", address, "--sizes", "--json")
         assert (partial.status, partial.document["total_keys"]) == (1, 1)
         assert partial.document["gaps"][0].startswith(f"{HOST}:{other.port} is left out")
+
+
+@pytest.mark.processes
+@needs(VALKEY9_SERVER)
+def test_the_sharded_databases_of_valkey_count(tmp_path):
+    with running_cluster(tmp_path, 1, 0, "--cluster-databases", "4", command=(str(VALKEY9_SERVER),)) as (
+        node,
+    ):
+        with redis.Redis(HOST, node.port, db=2, protocol=2) as client:
+            client.set("b", "x")
+        found = shoal("top", node.address, "--sizes", "--json").document
+    assert [(row["key"], row["database"], row["slot"]) for row in found["keys"]] == [("b", 2, 3300)]
