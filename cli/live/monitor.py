@@ -54,7 +54,8 @@ class Monitor:
         if not poll.live and len(problems) > 1:
             problems = [_outage(problems)]
         state, tone = _state(poll, has_problems=bool(problems))
-        self.history.append(sample := take_sample(poll, time.time()))
+        sample = take_sample(poll, time.time(), self.history[-1] if self.history else None)
+        self.history.append(sample)
         totals = totals_of(poll, sample)
         rates = heat.slot_rates(poll)
         return Overview(

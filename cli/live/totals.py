@@ -12,6 +12,7 @@ from shoal.cli.live.workload import command_title
 from shoal.cli.observe.activity import Activity, percentile
 from shoal.cli.observe.cluster_poll import ClusterPoll, Member
 from shoal.cli.observe.wording import listing, microseconds, rate
+from shoal.cluster.slots import SLOT_COUNT
 
 UNKNOWN = "unknown"
 
@@ -50,7 +51,7 @@ def current_activities(poll: ClusterPoll) -> dict[Member, Activity]:
     }
 
 
-def take_sample(poll: ClusterPoll, now: float) -> Sample:
+def take_sample(poll: ClusterPoll, now: float, last: Sample | None) -> Sample:
     active = current_activities(poll)
     everywhere = active.values()
     primaries = [active[each] for each in poll.primaries if each in active]
@@ -59,6 +60,9 @@ def take_sample(poll: ClusterPoll, now: float) -> Sample:
     )
     latencies = Counter({str(member): percentile([each], 1) or 0 for member, each in active.items()})
     known = {member: report for member, report in poll.live.items() if report.has_info}
+    keys = _total(known[each].visible_keys for each in poll.primaries if each in known)
+    if last is not None and _spans_handoff(poll):
+        keys = last.keys
     return Sample(
         time=round(now, 3),
         is_partial=any(each not in (active or poll.live) for each in poll.primaries),
@@ -70,12 +74,18 @@ def take_sample(poll: ClusterPoll, now: float) -> Sample:
         evictions=_total(each.rate("evicted_keys") for each in primaries),
         expiries=_total(each.rate("expired_keys") for each in primaries),
         memory=_total(each.number("used_memory") for each in known.values()),
-        keys=_total(known[each].visible_keys for each in poll.primaries if each in known),
+        keys=keys,
         clients=_total(each.clients for each in known.values()),
         costliest_command=command_title(_greatest(each.counts.microseconds for each in primaries)),
         commonest_error=_greatest(each.counts.errors for each in everywhere),
         slowest_node=_greatest([latencies]) if len(active) > 1 else "",
     )
+
+
+def _spans_handoff(poll: ClusterPoll) -> bool:
+    """Whether moving slots changed their owner between two reports, so that both or neither have the keys."""
+    claimed = sum(each.entry.slot_bits.bit_count() for each in poll.members.values())
+    return claimed != SLOT_COUNT and bool(poll.migrations)
 
 
 def _total(values: Iterable[float]) -> float | None:

@@ -46,6 +46,8 @@ class Stage:
         """These nodes keep their last report."""
         self.calls, self.errors = Counter(get=1000), Counter()
         """What each primary counts in each round."""
+        self.keys = [1000] * len(self.lines)
+        self.migrations = []
         self.plans = []
         """What the first node lists."""
         self.timeline, self._time = Timeline(), time.time()
@@ -94,7 +96,11 @@ class Stage:
     def _report(self, index: int) -> NodeReport:
         line, address = self.lines[index], self.address(index)
         report = NodeReport(
-            LiveNode(line, address, 1000, tuple(self.lines)), dict(self.fields), self._time, 0, None
+            LiveNode(line, address, self.keys[index], tuple(self.lines)),
+            dict(self.fields),
+            self._time,
+            0,
+            None,
         )
         report.counts.durations, report.slow_commands, report.hot_keys, report.slot_rates = (
             Counter(),
@@ -102,6 +108,7 @@ class Stage:
             [],
             {},
         )
+        report.migrations = self.migrations
         report.plans = [] if index else self.plans
         if isinstance(last := self._results.get(address), NodeReport):
             counts = (

@@ -17,6 +17,7 @@ from shoal.cli.observe.activity import Activity, Counts, difference, parse_count
 from shoal.cli.observe.events import NodeEvent
 from shoal.cli.observe.slow_log import SlowLog
 from shoal.cli.observe.traffic import KeyMeter
+from shoal.cli.topology.migrations import Migration
 from shoal.cli.topology.move_progress import Progress, RunningPlan
 from shoal.cluster.state.history import Kind, Note
 from shoal.support.releases import TOOL_NAME
@@ -47,6 +48,17 @@ def test_a_slow_target_does_not_make_moved_slots_look_ownerless(stage):
         assert stage.poll.uncovered
         assert (overview.state, overview.problems, overview.serving) == ("checking", [], 16384)
     assert (overview.nodes[0].state, overview.nodes[0].ops) == ("slow to answer", None)
+
+
+@pytest.mark.parametrize("late", [0, 1])
+def test_keys_count_once_if_only_one_end_has_reported_their_handoff(stage, late):
+    source, target = (line.id for line in stage.lines[:2])
+    stage.migrations = [Migration("job", 1 << 8191, source, target, "snapshotting", "", 0, 0)]
+    stage.play()
+    stage.late = {late}
+    hand_over(stage, 1)
+    stage.keys[:2] = 700, 1300
+    assert stage.play().totals["Keys"] == 2000
 
 
 def test_slots_that_stay_ownerless_are_reported(stage):
