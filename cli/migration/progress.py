@@ -66,6 +66,7 @@ class PlainProgress:
         self._past_verb = past_verb
         self._started = time.monotonic()
         self._printed = self._started
+        self._printed_bytes = 0
         self.tally = Tally()
 
     def begin(self, slots: int, keys: int, memory: int = 0) -> None:
@@ -79,8 +80,9 @@ class PlainProgress:
         tally = self.tally
         tally.add(count, sent_bytes, memory)
         now = time.monotonic()
-        if now - self._printed >= _REPORT_EVERY_SECONDS and sent_bytes > 0:
+        if now - self._printed >= _REPORT_EVERY_SECONDS and tally.sent_bytes > self._printed_bytes:
             self._printed = now
+            self._printed_bytes = tally.sent_bytes
             progress = tally.progress(now - self._started)
             self._printer.line(f"{self._past_verb} {tally.keys}/{tally.all_keys} keys, {progress}")
 

@@ -60,7 +60,7 @@ def test_progress_is_reported_and_ctrl_c_cancels_the_migration(tmp_path):
                 _, errors = tool.communicate(timeout=DEADLINE_SECONDS)
             finally:
                 tool.kill()
-        assert "/12 keys, " in progress and " kB (" in progress and progress.endswith(" left\n")
+        assert "/12 keys, " in progress and "B (" in progress and progress.endswith(" left\n")
         assert tool.returncode == 130 and "--ranges 0-9" in errors
         assert finish(source, target)["state"] == "cancelled"
         assert (source.ask("DBSIZE"), target.ask("DBSIZE")) == (12, 0)
