@@ -108,7 +108,7 @@ class PlanRunner:
             self._is_cancelled = True
         finally:
             left = await self._report_rest()
-        if left and self._is_cancelled:
+        if self._is_cancelled:  # even if no slot is left, the command may have further steps
             moved = self._all_slots - len(self._taken) - left
             raise MoveCancelledError(
                 f"Another client has cancelled the move, after {moved} of {count(self._all_slots, 'slot')}."
@@ -128,8 +128,7 @@ class PlanRunner:
         self._is_cancelled = True
         if self._mover is not None:
             await self._mover.wind_down()
-        if any(self._remaining.values()):  # otherwise it is about to succeed
-            self._scope.cancel()
+        self._scope.cancel()
 
     async def _move_across_failovers(self, moves: Sequence[Move]) -> None:
         for attempt in range(_MAX_ATTEMPTS):

@@ -86,6 +86,13 @@ def test_a_cancellation_ends_the_plan_with_a_true_report(move, way, side, comman
     assert move.ask(move.source, "DBSIZE") + move.ask(move.target, "DBSIZE") == KEYS + 1
 
 
+def test_a_cancellation_during_the_last_slots_still_ends_the_command(move, monkeypatch, capsys):
+    send_later(move, 5800, move.source, "PUBLISH", CANCEL_CHANNEL, "")
+    with pytest.raises(MoveCancelledError, match="after 10 of 10 slots"):
+        reshard(move, "key by key", monkeypatch)
+    assert "left" not in capsys.readouterr().err
+
+
 def test_slots_that_have_moved_unobserved_are_not_reported_as_left(monkeypatch, capsys):
     move = Move()
 
