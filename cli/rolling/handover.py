@@ -91,9 +91,15 @@ async def hand_over(cluster: Cluster, primary: LiveNode, printer: Printer) -> No
     """Promote the best replica of a primary that is about to stop."""
     successor = await choose_replica(cluster, primary, Mode.NORMAL)
     printer.step(f"Handing over from {primary.address} to {successor.address}")
+    had_clients = await _has_clients(cluster, primary)  # a single shard disconnects them when it hands over
     await take_over(cluster, successor)
-    if (await read_info(cluster.connection(primary.id), "clients")).get("connected_clients") != "1":
+    if had_clients or await _has_clients(cluster, primary):
         await trio.sleep(_REDIRECT_SECONDS)
+
+
+async def _has_clients(cluster: Cluster, node: LiveNode) -> bool:
+    """Whether anybody but this tool is connected to a node."""
+    return (await read_info(cluster.connection(node.id), "clients")).get("connected_clients") != "1"
 
 
 async def hand_back(cluster: Cluster, former_primary: LiveNode, printer: Printer) -> None:

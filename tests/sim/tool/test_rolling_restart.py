@@ -227,3 +227,17 @@ def test_a_command_that_restarts_no_node_or_another_one_stops_it(machines, monke
     monkeypatch.setattr(restarters, "_run", lambda command: machines.run([address(cluster.nodes[2])]))
     with pytest.raises(CliError, match=f"{address(cluster.nodes[2])} has restarted during the turn"):
         run_tool(cluster, "restart", *ROLL)
+
+
+def test_a_primary_that_has_disconnected_its_clients_still_redirects_them_for_a_second(machines):
+    cluster = machines.of(KINDS["single shard"]())
+    primary = cluster.owner_of(0)
+    cluster.connect(primary).send(("SET", KEY, "1"))
+    last_owned_ms = [0]
+    primary.after_turn = lambda node: (
+        node.view.myself.slot_bits and last_owned_ms.append(cluster.scheduler.now)
+    )
+    redirected_ms = []
+    machines.before = lambda node: redirected_ms.append(cluster.scheduler.now - last_owned_ms[-1])
+    assert run_tool(cluster, "restart", *ROLL)[0] == 0
+    assert redirected_ms[-1] >= 1000
