@@ -159,12 +159,15 @@ async def _cancel(cluster: Cluster, moves: _Moves, printer: Printer) -> None:
     """End all plans and migrations, and report what has become of them."""
     plans = len(moves.plans)
     was_active = moves.is_active
+    was_heard = False
     seen: dict[str, Migration] = {}
     started = trio.current_time()
     while moves.is_active and (waited := trio.current_time() - started) < _CANCEL_SECONDS:
         seen |= {job.name: job for job in moves.migrations}
         with suppress(ConnectionLostError):  # the next round knows who is left
-            await _request_end(cluster, moves, waits_for_tools=waited < _PLAN_SECONDS)
+            was_heard |= await _cancel_plans(cluster, moves)
+            if not moves.plans or waited >= _PLAN_SECONDS:
+                await _cancel_migrations(cluster, moves)
         await trio.sleep(UPDATE_SECONDS)
         moves = await _read(cluster)
     for job in moves.migrations:
@@ -172,6 +175,9 @@ async def _cancel(cluster: Cluster, moves: _Moves, printer: Printer) -> None:
         printer.error(f"The move of {moves.route(job.slots, job.source, job.target)} has not ended.")
     if moves.plans:
         printer.error("A tool has not ended its plan. Stop it in its own terminal.")
+    elif plans and not was_heard:
+        printer.line(f"Too late to cancel: {count(plans, 'plan')} had ended.")
+        plans = 0
     elif plans:
         printer.result(f"Cancelled {count(plans, 'plan')}. Slots that have moved stay with their new owner.")
     cancelled = [job for job in seen.values() if _report_outcome(moves, job, printer)]
@@ -188,11 +194,13 @@ async def _cancel(cluster: Cluster, moves: _Moves, printer: Printer) -> None:
     printer.document({"cancelled_plans": max(plans - len(moves.plans), 0), "cancelled": routes})
 
 
-async def _request_end(cluster: Cluster, moves: _Moves, *, waits_for_tools: bool) -> None:
-    for node, _ in moves.plans:
-        await cluster.connection(node.id).call("PUBLISH", CANCEL_CHANNEL, "")
-    if moves.plans and waits_for_tools:
-        return
+async def _cancel_plans(cluster: Cluster, moves: _Moves) -> bool:
+    """Ask the tools to end their plans. Returns whether any was still listening."""
+    links = [cluster.connection(node.id) for node, _ in moves.plans]
+    return any([await link.call("PUBLISH", CANCEL_CHANNEL, "") for link in links])
+
+
+async def _cancel_migrations(cluster: Cluster, moves: _Moves) -> None:
     answering = {node.id for node in moves.view.nodes}
     for job in moves.migrations:
         # The source goes first, so that it reports a cancellation. A target could try again.

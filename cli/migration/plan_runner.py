@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Collection, Mapping, Sequence
+from contextlib import suppress
 from functools import reduce
 from operator import or_
 
@@ -12,9 +13,9 @@ import trio
 from shoal.cli.console.output import Json, Printer
 from shoal.cli.console.terminal import print_stderr
 from shoal.cli.console.wording import count
-from shoal.cli.errors import MoveCancelledError, ReplyError, UnavailableError
-from shoal.cli.migration.announcement import announcing
-from shoal.cli.migration.evictions import read_baseline
+from shoal.cli.errors import CliError, MoveCancelledError, ReplyError, UnavailableError
+from shoal.cli.migration.announcement import Announcement, announcing
+from shoal.cli.migration.evictions import EvictionBaseline, read_baseline
 from shoal.cli.migration.interruption import read_aftermath
 from shoal.cli.migration.key_mover import MigrateOptions
 from shoal.cli.migration.progress import Tally, progress_for
@@ -36,6 +37,7 @@ AGREEMENT_TIMEOUT = 15.0
 TAKEOVER_TIMEOUT = 60.0
 _TAKEOVER_POLL = 0.2
 _MAX_ATTEMPTS = 5
+_REPORT_SECONDS = 5
 
 
 @trio.lowlevel.enable_ki_protection  # Ctrl-C takes effect at an await, so no call is left half done
@@ -43,10 +45,30 @@ async def move_slots(
     cluster: Cluster, moves: Sequence[Move], printer: Printer, options: MigrateOptions, *, force: bool = False
 ) -> dict[str, Json]:
     """Run all moves, print a summary, and return the fields for `--json`. `force` accepts evictions."""
+    async with announcing(cluster, moves) as announcement:
+        return await move_stage(cluster, moves, printer, options, announcement, force=force)
+
+
+@trio.lowlevel.enable_ki_protection
+async def move_stage(
+    cluster: Cluster,
+    moves: Sequence[Move],
+    printer: Printer,
+    options: MigrateOptions,
+    announcement: Announcement,
+    *,
+    force: bool,
+) -> dict[str, Json]:
+    """Like `move_slots`, for a part of a plan that the caller announces."""
     baseline = await read_baseline(cluster, moves)
     started = time.monotonic()
     runner = PlanRunner(cluster, printer, options)
-    await runner.execute(moves)
+    try:
+        await runner.execute(moves, announcement)
+    except CliError:  # a target may have evicted keys for slots that it did not get
+        with trio.move_on_after(_REPORT_SECONDS), suppress(CliError):
+            await _report_evictions(cluster, baseline, {move.target for move in moves}, printer, force=force)
+        raise
     seconds = time.monotonic() - started
     if not await cluster.wait_for_agreement(AGREEMENT_TIMEOUT):
         printer.warning("The slots are moved, but some node has not heard of it yet; see shoal check.")
@@ -55,9 +77,7 @@ async def move_slots(
         _report_taken(cluster.view, lost, printer)
     keys = await runner.count_moved_keys(moves)
     receivers = () if keys == 0 else {move.target for move in moves}
-    for node_id, evicted in (await baseline.evicted_since(cluster, receivers)).items():
-        address = cluster.view.find(node_id).address
-        printer.loss(f"{address} evicted {count(evicted, 'key')} meanwhile.", is_accepted=force)
+    await _report_evictions(cluster, baseline, receivers, printer, force=force)
     with_keys = "" if keys is None else f" with {count(keys, 'key')}"
     printer.result(f"Moved {count(runner.slots_moved, 'slot')}{with_keys} in {seconds:.1f} s.")
     return {
@@ -69,6 +89,14 @@ async def move_slots(
         "moves": describe_moves(moves),
         "taken_by_others": [list(pair) for pair in slot_ranges(sorted(lost))],
     }
+
+
+async def _report_evictions(
+    cluster: Cluster, baseline: EvictionBaseline, receivers: Collection[str], printer: Printer, *, force: bool
+) -> None:
+    for node_id, evicted in (await baseline.evicted_since(cluster, receivers)).items():
+        address = cluster.view.find(node_id).address
+        printer.loss(f"{address} evicted {count(evicted, 'key')} meanwhile.", is_accepted=force)
 
 
 class PlanRunner:
@@ -97,13 +125,15 @@ class PlanRunner:
         self.bytes_moved = 0
         self.slots_moved_atomically = 0
 
-    async def execute(self, moves: Sequence[Move]) -> None:
+    async def execute(self, moves: Sequence[Move], announcement: Announcement) -> None:
         """Run the moves. If that ends early, print the commands that resume them, then raise."""
         self._all_slots = sum(len(move.slots) for move in moves)
+        announcement.raise_if_cancelled()
+        announcement.status = self._status
+        announcement.stop_stage = self._cancel
         try:
-            async with announcing(self._cluster, self._status, self._cancel):
-                with self._scope:
-                    await self._move_across_failovers(moves)
+            with self._scope:
+                await self._move_across_failovers(moves)
         except MoveCancelledError:
             self._is_cancelled = True
         finally:

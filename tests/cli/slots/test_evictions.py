@@ -40,8 +40,8 @@ def test_a_move_fails_if_its_source_begins_to_evict(cluster: list[str], monkeypa
     make_full_cache(source, "{b}")
     execute = PlanRunner.execute
 
-    async def execute_with_buffers(runner: PlanRunner, moves) -> None:
-        await execute(runner, moves)
+    async def execute_with_buffers(runner: PlanRunner, *arguments) -> None:
+        await execute(runner, *arguments)
         overfill(source, "{b}")
 
     monkeypatch.setattr(PlanRunner, "execute", execute_with_buffers)
