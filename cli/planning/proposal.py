@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 
@@ -12,12 +12,14 @@ from shoal.cli.migration.capacity import Memory
 from shoal.cli.planning.measurements import SAMPLE_SECONDS, measure_data, read_memories, sample_load
 from shoal.cli.planning.planner import Plan, plan_slots
 from shoal.cli.planning.request import Request
-from shoal.cli.topology.discovery import Cluster
+from shoal.cli.topology.discovery import Cluster, read_info
 from shoal.cli.topology.views import Topology
 from shoal.cluster.plans import Move
 
 _FILL_LIMITS = (0.9, 0.95, 1.0)
 """How much of `maxmemory` a plan may fill. Sizes are estimates, so only slots that must move get more."""
+_BUFFERED_COPIES = 2
+"""How often a value may be in a target's buffers while it arrives."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,15 +82,40 @@ async def propose(
     request = replace(request, costs=costs, sizes=sizes)
     if by is None:  # a few keys in a nearly empty cluster should not decide where thousands of slots go
         request = replace(request, expected_cost=sum(memory.limit for memory in limited.values()))
-    plan = _plan_within(request, limited, started, force=force)
+    reserves = await _buffer_reserves(cluster, request, limited)
+    plan = _plan_within(request, limited, reserves, started, force=force)
     return Proposal(plan, unit if costs else "slots", costs, started)
 
 
+async def _buffer_reserves(cluster: Cluster, request: Request, targets: Iterable[str]) -> dict[str, int]:
+    """The memory that a drain should leave free on Redis or Valkey, where buffers count towards the limit."""
+    leaving = (
+        slot for node in cluster.view.primaries if request.weights.get(node.id) == 0 for slot in node.slots
+    )
+    largest = max((request.sizes.get(slot, 0) for slot in leaving), default=0)
+    return {
+        target: _BUFFERED_COPIES * largest
+        for target in targets
+        if largest and "shoal_version" not in await read_info(cluster.connection(target), "server")
+    }
+
+
 def _plan_within(
-    request: Request, limited: Mapping[str, Memory], started: Sequence[Move], *, force: bool
+    request: Request,
+    limited: Mapping[str, Memory],
+    reserves: Mapping[str, int],
+    started: Sequence[Move],
+    *,
+    force: bool,
 ) -> Plan:
-    for part in _FILL_LIMITS if limited and request.sizes else ():
-        free = {shard: memory.limit * part - memory.used for shard, memory in limited.items()}
+    """Return the most cautious plan that moves all slots that must move."""
+    attempts: list[tuple[float, Mapping[str, int]]] = [(_FILL_LIMITS[0], reserves)] if reserves else []
+    attempts += [(part, {}) for part in _FILL_LIMITS]
+    for part, reserved in attempts if limited and request.sizes else ():
+        free = {
+            shard: memory.limit * part - memory.used - reserved.get(shard, 0)
+            for shard, memory in limited.items()
+        }
         for move in started:
             if move.target in free:
                 free[move.target] -= sum(request.sizes.get(slot, 0) for slot in move.slots)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 
 from shoal.cli.errors import ReplyError
 from shoal.cli.network.client import Client
@@ -19,8 +19,16 @@ from shoal.cluster.slots import SLOT_COUNT, key_slot, slot_ranges
 _COUNT_AT_ONCE = 2048
 _STATISTICS_AT_ONCE = 512
 """Other clients wait while a node builds the reply."""
-_MEASURE_AT_ONCE = 128
+_MEASURE_AT_ONCE = 1024
 _SAMPLES_PER_SLOT = 8
+_MAX_KEYS_PER_SLOT = 10_000
+"""A node lists a slot's keys in one reply. So of a larger slot, even a full measurement has only these."""
+_FEW_KEYS = 50_000
+"""Measuring this many keys takes no longer than sampling a node."""
+_OUTLIER_SHARE = 0.001
+_EXPLAINED_SHARE = 0.9
+_TABLE_BYTES_PER_KEY = 24
+"""About what a key takes in the hash tables of Redis or Valkey, which MEMORY USAGE leaves out."""
 
 KeyCounts = Mapping[int, Mapping[str, int]]
 """Slot -> id of a primary that holds keys of it -> number of keys."""
@@ -57,18 +65,29 @@ async def keys_to_move(cluster: Cluster, node_id: str, slots: Sequence[int]) -> 
 async def bytes_to_move(cluster: Cluster, node_id: str, slots: Sequence[int]) -> list[int]:
     """Estimate the memory that moves with each slot, from the node's statistics if it has them.
 
-    Otherwise the slots are sampled, and the databases above 0 divide the rest of the dataset by their keys.
+    Otherwise its slots are sampled, and the databases above 0 divide the rest of the dataset by their keys.
+    A sample misses most large keys. So if it leaves much of the dataset unexplained, every key is measured.
     """
     node = cluster.view.find(node_id)
     link = cluster.connection(node_id)
     if (reported := await read_slot_statistic(link, slots, b"memory-bytes")) is not None:
         return reported
     whole = keys_by_home_slot(node)
-    if whole.keys().isdisjoint(slots):
-        return await _sampled_bytes(link, slots)
-    sizes = Counter(dict(zip(node.slots, await _sampled_bytes(link, node.slots), strict=True)))
+    has_databases = not whole.keys().isdisjoint(slots)
+    wanted = dict(zip(slots, await count_keys(link, slots), strict=True))
+    if not has_databases and sum(wanted.values()) <= _FEW_KEYS:
+        sizes = await _measure_slots(link, wanted, _MAX_KEYS_PER_SLOT)
+        return [sizes[slot] + wanted[slot] * _TABLE_BYTES_PER_KEY for slot in slots]
+
     used = parse_info(expect_text(await link.call("INFO", "memory"))).get("used_memory_dataset", "")
-    rest = max(int(used[:20]) - sizes.total(), 0) if used.isdecimal() else 0
+    dataset = int(used[:20]) if used.isdecimal() else 0
+    others = [slot for slot in node.slots if slot not in wanted]
+    counts = wanted | dict(zip(others, await count_keys(link, others), strict=True))
+    sizes = await _measure_slots(link, counts, _SAMPLES_PER_SLOT, outlier=dataset * _OUTLIER_SHARE)
+    if sizes.total() < dataset * _EXPLAINED_SHARE:
+        sizes = await _measure_slots(link, counts if has_databases else wanted, _MAX_KEYS_PER_SLOT)
+    rest = max(dataset - sizes.total(), 0)
+    sizes.update({slot: keys * _TABLE_BYTES_PER_KEY for slot, keys in wanted.items()})
     return [sizes[slot] + rest * whole[slot] // max(whole.total(), 1) for slot in slots]
 
 
@@ -92,18 +111,38 @@ async def read_slot_statistic(node: Client, slots: Sequence[int], metric: bytes)
     return [values.get(slot, 0) for slot in slots]
 
 
-async def _sampled_bytes(node: Client, slots: Sequence[int]) -> list[int]:
-    """Estimate the memory of each slot from its key count and a sample of its keys."""
-    counts = dict(zip(slots, await count_keys(node, slots), strict=True))
-    occupied = [slot for slot in slots if counts[slot]]
-    sizes = dict.fromkeys(slots, 0)
-    for start in range(0, len(occupied), _MEASURE_AT_ONCE):
-        group = occupied[start : start + _MEASURE_AT_ONCE]
-        samples = await list_keys(node, group, _SAMPLES_PER_SLOT)
+async def _measure_slots(
+    node: Client, counts: Mapping[int, int], limit: int, *, outlier: float = 0
+) -> Counter[int]:
+    """Estimate each slot's bytes from its number of keys, and from the sizes of up to `limit` of them.
+
+    A key of more than `outlier` bytes, if that is given, counts only once.
+    """
+    sizes = Counter[int]()
+    for group in _batches(counts, limit):
+        samples = await list_keys(node, group, limit)
         usages = iter(await measure_keys(node, [key for keys in samples for key in keys]))
         for slot, keys in zip(group, samples, strict=True):
-            sizes[slot] = sum(next(usages) for _ in keys) * counts[slot] // max(len(keys), 1)
-    return list(sizes.values())
+            measured = [next(usages) for _ in keys]
+            typical = sum(size for size in measured if not 0 < outlier < size)
+            sizes[slot] = sum(measured) + typical * max(counts[slot] - len(keys), 0) // max(len(keys), 1)
+    return sizes
+
+
+def _batches(counts: Mapping[int, int], limit: int) -> Iterator[list[int]]:
+    """Group the slots that have keys, so that no request keeps other clients waiting."""
+    group: list[int] = []
+    keys = 0
+    for slot, count in counts.items():
+        if count:
+            group.append(slot)
+            keys += min(count, limit)
+        if keys >= _MEASURE_AT_ONCE:
+            yield group
+            group = []
+            keys = 0
+    if group:
+        yield group
 
 
 async def list_keys(node: Client, slots: Sequence[int], limit: int) -> list[list[bytes]]:

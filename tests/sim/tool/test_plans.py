@@ -3,9 +3,14 @@
 from __future__ import annotations
 
 import pytest
+import trio
 
-from shoal.cli.errors import CliError
+from shoal.cli.errors import CliError, MoveCancelledError
+from shoal.cli.migration.plan_runner import PlanRunner
+from shoal.cli.planning import stages
+from shoal.cli.topology import key_counts as measuring
 from shoal.cli.topology.info_fields import parse_info
+from shoal.cli.topology.move_progress import CANCEL_CHANNEL, LIST_PLANS
 from shoal.cluster.slots import key_slot
 from tests.sim.nodes.cluster import Cluster, tag_of
 from tests.sim.nodes.node import Node
@@ -55,12 +60,17 @@ def test_a_rebalance_stops_at_a_memory_limit_unless_it_is_forced():
     assert forced["shards"][0]["id"] == first.id
 
 
-def test_a_full_shard_takes_its_share_once_it_has_given_away_a_large_slot():
+def cluster_for_two_stages() -> Cluster:
     cluster = Cluster(0, (0, 0))
     full = cluster.nodes[0]
     cluster.ask_all(full, [("SET", f"{tag_of(key % 2)}{key}", "x" * 20_000) for key in range(20)])
     fill(cluster, range(9000, 13_000, 1000), 60_000)
     leave_room(cluster, full, 1000)
+    return cluster
+
+
+def test_a_full_shard_takes_its_share_once_it_has_given_away_a_large_slot():
+    cluster = cluster_for_two_stages()
     status, report = run_tool(cluster, "rebalance", "--by", "keys")
     assert (status, report["moved_keys"], key_counts(cluster)) == (0, 12, [12, 12])
     assert run_tool(cluster, "rebalance", "--by", "keys")[1]["moves"] == []
@@ -96,3 +106,58 @@ def test_reshard_moves_the_slots_of_keys():
     status, report = run_tool(cluster, "reshard", *keys, "--to", cluster.nodes[0].id, "--yes")
     assert (status, report["moved_slots"]) == (0, 2)
     assert cluster.owner_of(12714) is cluster.owner_of(6000) is cluster.nodes[0]
+
+
+@pytest.mark.parametrize(("stage", "keys"), [(1, [10, 14]), (2, [12, 12])])
+def test_a_cancellation_after_the_last_slot_of_a_stage_ends_the_command(stage, keys, monkeypatch):
+    cluster = cluster_for_two_stages()
+    move_stage = stages.move_stage
+    reports = []
+
+    async def move_and_cancel(tool, *arguments, force):
+        reports.append(await move_stage(tool, *arguments, force=force))
+        if len(reports) == stage:
+            await trio.sleep(0.6)
+            link = tool.connection(tool.view.nodes[0].id)
+            assert await link.call(*LIST_PLANS)
+            await link.call("PUBLISH", CANCEL_CHANNEL, "")
+        return reports[-1]
+
+    monkeypatch.setattr(stages, "move_stage", move_and_cancel)
+    with pytest.raises(MoveCancelledError):
+        run_tool(cluster, "rebalance", "--by", "keys")
+    cluster.run(1000)
+    assert key_counts(cluster) == keys
+
+
+@pytest.mark.parametrize("few_keys", [0, 1000])
+def test_large_keys_count_once_on_a_server_without_the_sizes_of_slots(few_keys, monkeypatch):
+    async def unknown(*arguments):
+        return None
+
+    monkeypatch.setattr(measuring, "read_slot_statistic", unknown)
+    monkeypatch.setattr(measuring, "_FEW_KEYS", few_keys)
+    cluster = Cluster(0, (0, 0))
+    sizes = {f"{tag_of(n // 30)}{n}": 200_000 if n % 31 == 0 else 1 for n in range(120)}
+    cluster.ask_all(cluster.nodes[0], [("SET", key, "x" * size) for key, size in sizes.items()])
+    report = run_tool(cluster, "rebalance", "--by", "bytes", "--dry-run")[1]
+    assert sum(shard["before"]["bytes"] for shard in report["shards"]) == pytest.approx(800_000, rel=0.05)
+
+
+def test_a_move_that_fails_still_reports_its_evictions(monkeypatch):
+    cluster = Cluster(0, (0, 0))
+    target = cluster.nodes[1]
+    fill(cluster, [9000], 500_000)
+    losses = []
+
+    async def evict_and_fail(runner, moves, announcement):
+        link = runner._cluster.connection(target.id)
+        await link.call("CONFIG", "SET", "maxmemory", 200_000, "maxmemory-policy", "allkeys-lru")
+        await trio.sleep(0.2)
+        raise CliError("out of memory")
+
+    monkeypatch.setattr(PlanRunner, "execute", evict_and_fail)
+    monkeypatch.setattr("shoal.cli.console.output.Printer.loss", lambda _, text, **__: losses.append(text))
+    with pytest.raises(CliError, match="out of memory"):
+        run_tool(cluster, "reshard", "--to", target.id, "--ranges", "0", "--yes")
+    assert len(losses) == 1 and "evicted 1 key" in losses[0]
