@@ -11,7 +11,7 @@ import trio
 
 from shoal.cli.console.output import Json, Printer, escape
 from shoal.cli.console.wording import count, size
-from shoal.cli.errors import ConnectionLostError
+from shoal.cli.errors import CliError, ConnectionLostError, ReplyError
 from shoal.cli.migration.announcement import UPDATE_SECONDS
 from shoal.cli.migration.atomic_mover import cancel_migration
 from shoal.cli.network.addresses import Address
@@ -20,7 +20,7 @@ from shoal.cli.observe.wording import slot_names
 from shoal.cli.tasks import for_each
 from shoal.cli.topology.discovery import Cluster, open_cluster
 from shoal.cli.topology.health import find_open_slots
-from shoal.cli.topology.migrations import Migration, running_migrations
+from shoal.cli.topology.migrations import Dialect, Migration, running_migrations
 from shoal.cli.topology.move_progress import CANCEL_CHANNEL, LIST_PLANS, RunningPlan, parse_plans
 from shoal.cli.topology.remedies import shell_command
 from shoal.cli.topology.views import LiveNode, Topology
@@ -96,6 +96,7 @@ async def run_moves(
     seed: Address, credentials: Credentials, printer: Printer, *, follow: bool, cancel: bool
 ) -> None:
     async with open_cluster(seed, credentials) as cluster:
+        await _require_permission(cluster)
         moves = await _read(cluster)
         if not moves.is_active and (follow or cancel):  # a plan that has just begun is not listed yet
             await trio.sleep(2 * UPDATE_SECONDS)
@@ -111,6 +112,17 @@ async def run_moves(
         for line in moves.lines():
             printer.line(line)
         printer.document(moves.document())
+
+
+async def _require_permission(cluster: Cluster) -> None:
+    """Raise CliError if our user may not list migrations, because the cluster would then seem idle."""
+    for node in cluster.view.primaries:
+        with suppress(ConnectionLostError):  # reading the moves finds out who is left
+            replies = await cluster.connection(node.id).call_many([dialect.value for dialect in Dialect])
+            errors = [reply for reply in replies if isinstance(reply, ReplyError)]
+            denied = [error for error in errors if error.code == "NOPERM"]
+            if denied and len(errors) == len(replies):
+                raise CliError(f"cannot list the migrations of {node.address}: {denied[0]}")
 
 
 async def _read(cluster: Cluster) -> _Moves:

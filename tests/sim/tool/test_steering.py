@@ -7,7 +7,7 @@ import argparse
 import pytest
 
 from shoal.cli.console.argument_values import byte_rate
-from shoal.cli.errors import MoveCancelledError, UnavailableError
+from shoal.cli.errors import CliError, MoveCancelledError, UnavailableError
 from shoal.cli.migration import atomic_mover
 from shoal.cli.migration.atomic_mover import AtomicMover
 from shoal.cli.topology.move_progress import CANCEL_CHANNEL, LIST_PLANS, Progress, RunningPlan, parse_plans
@@ -130,6 +130,13 @@ def test_moves_fails_if_a_plan_ignores_the_cancellation():
     status, report = run_tool(move, "moves", "--cancel")
     assert (status, report["cancelled_plans"]) == (1, 0)
     assert ["message", CANCEL_CHANNEL, ""] in tool.replies
+
+
+def test_moves_does_not_take_a_lack_of_permission_for_an_idle_cluster():
+    move = Move()
+    move.ask(move.source, "ACL", "SETUSER", "default", "-cluster|getslotmigrations", "-cluster|migration")
+    with pytest.raises(CliError, match="NOPERM"):
+        run_tool(move, "moves", "--cancel")
 
 
 def test_a_user_without_channels_can_still_move_slots(move, monkeypatch):
