@@ -236,7 +236,7 @@ def delete_foreign_keys_at_start(patch: MonkeyPatch) -> None:
     patch.setattr(ownership, "reconcile_with_dataset", delete_keys)
 
 
-@bug("lost:", fault="pause", operation="reshard_by_key", first_seed=4)
+@bug("lost:|last copy:", fault="pause", operation="reshard_by_key", first_seed=4)
 def let_concurrent_reshards_race(patch: MonkeyPatch) -> None:
     """The greater epoch always wins a slot, and the loser deletes its keys."""
 
@@ -267,7 +267,7 @@ def _delete_slot(slot: int) -> None:
 # Atomic migrations
 
 
-@bug("lost:", operation="reshard_atomically")
+@bug("lost:|last copy:", operation="reshard_atomically")
 def drop_writes_during_a_migration(patch: MonkeyPatch) -> None:
     patch.setattr(Exporter, "collect", _do_nothing)
 

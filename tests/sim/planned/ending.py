@@ -8,6 +8,7 @@ from shoal.cli.migration.conflicts import PREFIX as CONFLICT_PREFIX
 from tests.sim.actors.reshard import needs_fix
 from tests.sim.checkers.convergence import check_structures, disagreements
 from tests.sim.checkers.datasets import database_of, is_in_sync, owns
+from tests.sim.checkers.kept_copies import kept_copies_among
 from tests.sim.nodes.node import Node
 from tests.sim.planned.cluster import PlannedCluster
 from tests.sim.planned.operations import Operator
@@ -37,6 +38,7 @@ class Ending:
         yield from self._drain()
         yield from self._converge()
         self._require_no_keys()
+        self._require_no_kept_copies()
         check_structures(self._cluster.members)
 
     def _converge(self) -> Iterator[int]:
@@ -116,6 +118,7 @@ class Ending:
         for replica in [replica for node in cluster.removed for replica in cluster.replicas_of(node)]:
             for owner in owners[:1]:
                 cluster.record(f"{replica}: CLUSTER REPLICATE {owner}")
+                self._operator.moved.add(replica)
                 self._terminal.scripts.send(replica, "CLUSTER", "REPLICATE", owner.id)
 
     def _finish_additions(self) -> None:
@@ -141,18 +144,8 @@ class Ending:
     def _fix(self) -> None:
         primaries = self._cluster.primaries
         if needs_fix(primaries):
-            self._cluster.record("shoal fix --yes --force")
-            self._terminal.shoal(primaries[0], "fix", "--yes", "--force")
-        elif not disagreements(self._cluster.members) and not any(node.view.handoffs for node in primaries):
-            self._mark_stray_keys(primaries)
-
-    def _mark_stray_keys(self, primaries: list[Node]) -> None:
-        """Show `shoal fix` the slots of stray keys. `--search-multiple-owners` would be too slow."""
-        for node in primaries:
-            for slot in _stray_slots(node):
-                self._cluster.record(f"{node} has stray keys in slot {slot}")
-                owner = node.view.slot_owner[slot]
-                self._terminal.scripts.send(node, "CLUSTER", "SETSLOT", slot, "IMPORTING", owner.id)
+            self._cluster.record("shoal fix --yes")
+            self._terminal.shoal(primaries[0], "fix", "--yes")
 
     # --- the data ----------------------------------------------------------------------------------
 
@@ -186,6 +179,14 @@ class Ending:
         for node in self._cluster.members:
             if keys := [key for key in _keys_of(node) if not key.startswith(CONFLICT_PREFIX.encode())]:
                 self._cluster.fail(f"undone deletion: {node} still has {min(keys).decode()}")
+
+    def _require_no_kept_copies(self) -> None:
+        """CLUSTER REPLICATE forces a replica to give up its keys, so that one may keep them."""
+        for node in self._cluster.nodes:
+            if node not in self._operator.moved and (names := kept_copies_among(node.storage.files)):
+                self._cluster.fail(
+                    f"needless kept copy: {min(names)} on {node}, although nothing has crashed"
+                )
 
 
 def _keys_of(node: Node) -> list[bytes]:
