@@ -358,10 +358,18 @@ class DropHandoff:
 
 
 @dataclass(frozen=True, slots=True)
-class HandoffKeysKept:
-    """The keys of a doubted handoff are in a kept copy, so they may be deleted."""
+class StrayKeysRemoved:
+    """The stray keys of these slots are gone, also from the files and the replicas."""
 
-    name: str
+    slots: int
+
+
+@dataclass(frozen=True, slots=True)
+class ImportsChecked:
+    """The owner of some slots has said which of them it is moving to our shard key by key."""
+
+    confirmed: int
+    denied: int
 
 
 @dataclass(frozen=True, slots=True)
@@ -369,8 +377,6 @@ class HandoffsCopied:
     """On a replica: these are all handoffs of its primary."""
 
     handoffs: tuple[Handoff, ...]
-    doubted: frozenset[str]
-    """The names of those that the primary has not confirmed."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -380,7 +386,7 @@ class ClaimSlots:
     slots: int
 
 
-HandoffEvent = SaveHandoff | DropHandoff | HandoffKeysKept | HandoffsCopied | ClaimSlots
+HandoffEvent = SaveHandoff | DropHandoff | HandoffsCopied | ClaimSlots
 
 
 @dataclass(frozen=True, slots=True)
@@ -490,5 +496,7 @@ Event = (
     | SlotChangedByPrimary
     | OpenSlotsCopied
     | HandoffEvent
+    | StrayKeysRemoved
+    | ImportsChecked
     | AdminRequest
 )

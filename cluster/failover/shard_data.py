@@ -54,13 +54,12 @@ def current(context: Context) -> str:
 
 
 def is_of_lost_shard(context: Context) -> bool:
-    """Whether the dataset is of a shard that has lost all its slots, with no sign that its keys moved too.
+    """Whether the dataset is of a shard that has lost all its slots.
 
-    One sign is a drain record. Redis and Valkey write none, so the other is that our primary, which had all
-    our keys, has joined another shard.
+    A node that has seen the keys move with them no longer counts its dataset as that shard's.
     """
     shard_id = context.data_shard
-    if not shard_id or shard_id in context.view.drains.shard_ids or context.left_shard_with_primary:
+    if not shard_id:
         return False
     return not any(node.owns_slots and node.shard_id == shard_id for node in context.view.nodes.values())
 

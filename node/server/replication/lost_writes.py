@@ -10,8 +10,6 @@ The rule:
 - Two cases get a notice and no alarm: a node that was meant to get other data, and one that cannot tell.
   Other servers send no ancestry.
 - In durable mode, only confirmed writes count. Any crash may leave others behind, which no client has seen.
-- A node whose shard was drained in its absence deletes its keys without a full sync. It reports their number
-  unless the drained primary had all its writes.
 
 The fork of two ancestries is given here as the newest segment that they share: its index in ours, and their
 version of it. `positions.py` explains segments.
@@ -111,16 +109,6 @@ class LostWrites:
         if loss is None or (is_durable and self._history.timeline.confirmed <= fork[1].marker):
             return
         self._warn(loss)
-
-    def report_drain(self) -> None:
-        """Say how many keys go because the shard was drained. Which of them are lost is unknown."""
-        keys = len(self._context.keyspace)
-        reason = "its shard was drained in its absence, by a primary that may have lacked some of its writes"
-        self._publish(f"discards all its keys ({keys}), because {reason}", Tag.MAY_DISCARD)
-
-    def report_receipt(self, slots: int) -> None:
-        """Give notice that the keys of these slots go, because their migration has ended without us."""
-        self._notify(f"deletes its keys of {slots.bit_count()} slots, which a migration has left behind")
 
     def report_abandoned_copy(self, *, was_primary: bool) -> None:
         """Say how many keys this replica has as it leaves a shard that may lack some of its writes."""

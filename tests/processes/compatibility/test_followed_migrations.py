@@ -11,7 +11,7 @@ from random import Random
 import pytest
 
 from shoal.cli.file_checks import check_snapshot
-from shoal.node.persistence.migration_records import FOREIGN_PEER
+from shoal.cluster.state.handoff_state import NO_PEER
 from tests.processes import mixed_cluster
 from tests.processes.compatibility.datasets import dataset_of, send
 from tests.processes.compatibility.servers import PROGRAMS, REAL
@@ -140,7 +140,7 @@ def test_a_replica_follows_a_cancelled_import_a_complete_one_and_an_export(tmp_p
         shards.start_move(target, source)
         wait_until(lambda: not stored_keys(target), "the slot has moved back")
         shards.check_replica()
-        assert FOREIGN_PEER not in (ours.directory / "nodes.conf").read_text()
+        assert NO_PEER not in (ours.directory / "nodes.conf").read_text()
 
 
 @with_atomic_migration
@@ -172,7 +172,7 @@ def test_the_record_of_another_import_does_not_end_a_restarted_replicas_doubt(tm
         assert ours.log.count("Full resync from master") == 1  # another one would end the doubt
         source.ask("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", SLOT + 1, SLOT + 1, "NODE", id_of(target))
         nodes_conf = ours.directory / "nodes.conf"
-        wait_until(lambda: nodes_conf.read_text().count(FOREIGN_PEER) == 2, "it has both records")
+        wait_until(lambda: nodes_conf.read_text().count(NO_PEER) == 2, "it has both records")
         ours.ask("CLUSTER", "FAILOVER", "TAKEOVER")  # in sync, so the takeover adds no doubt
         wait_until(lambda: not stored_keys(ours), "the keys are deleted")
         assert [check_snapshot(path, 0).keys for path in ours.directory.glob("*.kept-*")] == [30]

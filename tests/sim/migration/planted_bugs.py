@@ -14,6 +14,7 @@ from shoal.node.dataset.snapshot import SnapshotIterator
 from shoal.node.server.cluster.migration.completion import Completion
 from shoal.node.server.cluster.migration.exporter import Exporter
 from shoal.node.server.cluster.migration.journal import Journal
+from shoal.node.server.cluster.migration.key_remover import KeyRemover
 from shoal.node.server.cluster.migration.slot_migrations import SlotMigrations
 from tests.sim.absences.trial import Absence
 from tests.sim.harness.bugs import bug
@@ -111,12 +112,13 @@ def leave_a_database_behind(patch: MonkeyPatch) -> None:
 
 @handoff_bug("keys are lost", 8, "cancel", SOURCE)
 def trim_databases_by_their_keys(patch: MonkeyPatch) -> None:
-    delete = Completion._delete_hidden
+    delete = KeyRemover._delete
 
-    def delete_everywhere(completion, database, slots):
-        yield from delete(completion, database, slots)
-        for other in completion._context.keyspace.whole_databases:
+    def delete_everywhere(remover, database, find):
+        slots = find().slots
+        yield from delete(remover, database, find)
+        for other in remover._context.keyspace.whole_databases:
             for slot in slots_of(slots):
                 other.drop_from_slot(slot, 100)
 
-    patch.setattr(Completion, "_delete_hidden", delete_everywhere)
+    patch.setattr(KeyRemover, "_delete", delete_everywhere)

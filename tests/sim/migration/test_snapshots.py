@@ -79,7 +79,7 @@ def test_a_crash_loses_no_saved_key_and_duplicates_none(side, moment):
 
 @pytest.mark.parametrize(("side", "violation"), [("target", "lost"), ("source", "duplicated")])
 def test_a_migration_that_waits_for_no_snapshot_is_found(monkeypatch, side, violation):
-    monkeypatch.setattr(Snapshots, "_save", lambda snapshots: iter(()))
+    monkeypatch.setattr(Snapshots, "wait", lambda snapshots: iter(()))
     with pytest.raises(Violation, match=violation):
         crash(side, "success")
 
