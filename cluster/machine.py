@@ -192,6 +192,10 @@ class ClusterMachine:
         return shard_data.is_of_lost_shard(self._context)
 
     @property
+    def has_data_of_working_shard(self) -> bool:
+        return shard_data.is_of_working_shard(self._context)
+
+    @property
     def rejoin_obstacle(self) -> str:
         """Why this node has refused to replace a lost one, if it has."""
         return self._context.newcomer.obstacle

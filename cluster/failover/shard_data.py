@@ -58,10 +58,17 @@ def is_of_lost_shard(context: Context) -> bool:
 
     A node that has seen the keys move with them no longer counts its dataset as that shard's.
     """
-    shard_id = context.data_shard
-    if not shard_id:
-        return False
-    return not any(node.owns_slots and node.shard_id == shard_id for node in context.view.nodes.values())
+    return bool(context.data_shard) and not _primaries_of_data(context)
+
+
+def is_of_working_shard(context: Context) -> bool:
+    """Whether the dataset is of a shard whose primary has slots and is not failing."""
+    return bool(context.data_shard) and any(not node.is_failing for node in _primaries_of_data(context))
+
+
+def _primaries_of_data(context: Context) -> list[Node]:
+    nodes = context.view.nodes.values()
+    return [node for node in nodes if node.owns_slots and node.shard_id == context.data_shard]
 
 
 def advance(context: Context) -> None:

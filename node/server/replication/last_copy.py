@@ -13,6 +13,7 @@ The rule:
 - Other data is no sign of a loss if this node was told to follow another primary. And Redis and Valkey
   send no initial ID. In both cases, we save only if over half of our keys would go.
 - But if our former shard has lost all its slots, and we have not seen the keys move, any other data counts.
+  And if it works, none does.
 - Related data are saved if the shard has gone back to files that lack some of them (see stamps.py).
 - So are placed data, from a snapshot that an operator has put into this node's folder, unless the primary's
   are the same. They become the shard's once this node serves them (see placed_snapshot.py in the runtime).
@@ -159,7 +160,7 @@ class LastCopy:
         """Whether the snapshot, which has `keys` keys, is of another dataset, so that ours would be lost.
 
         If other data is expected, or the snapshot has no initial ID, it must have under half as many keys,
-        unless our former shard is lost.
+        unless our former shard is lost. A former shard that works needs no copy at all.
         """
         auxiliary = snapshot.auxiliary
         history = self._history
@@ -170,7 +171,10 @@ class LastCopy:
             return False
         if self._is_of_lost_shard:
             return True
-        return bool(initial_replid and not self._expects_other_data(auxiliary)) or 2 * keys < own_keys
+        if not self._expects_other_data(auxiliary):
+            return bool(initial_replid) or 2 * keys < own_keys
+        cluster = self._context.cluster
+        return 2 * keys < own_keys and not (cluster is not None and cluster.has_data_of_working_shard)
 
     def _expects_other_data(self, auxiliary: Mapping[bytes, bytes]) -> bool:
         """Whether this node was told to follow another dataset, by REPLICAOF or by a move to another shard.
