@@ -8,8 +8,8 @@ from shoal.cli.migration.conflicts import PREFIX as CONFLICT_PREFIX
 from tests.sim.actors.reshard import needs_fix
 from tests.sim.checkers.convergence import check_structures, disagreements
 from tests.sim.checkers.datasets import database_of, is_in_sync, owns
-from tests.sim.checkers.kept_copies import kept_copies_among
 from tests.sim.nodes.node import Node
+from tests.sim.planned.absences import Absences
 from tests.sim.planned.cluster import PlannedCluster
 from tests.sim.planned.operations import Operator
 from tests.sim.planned.terminal import Terminal
@@ -24,12 +24,18 @@ class Ending:
     """The operator finishes interrupted operations, but forces nothing."""
 
     def __init__(
-        self, cluster: PlannedCluster, operator: Operator, terminal: Terminal, workload: Workload
+        self,
+        cluster: PlannedCluster,
+        operator: Operator,
+        terminal: Terminal,
+        workload: Workload,
+        absences: Absences,
     ) -> None:
         self._cluster = cluster
         self._operator = operator
         self._terminal = terminal
         self._workload = workload
+        self._absences = absences
         self._limit_ms = CONVERGE_BASE_MS + CONVERGE_TIMEOUTS * cluster.options.node_timeout_ms
 
     def run(self) -> Iterator[int]:
@@ -183,7 +189,7 @@ class Ending:
     def _require_no_kept_copies(self) -> None:
         """CLUSTER REPLICATE forces a replica to give up its keys, so that one may keep them."""
         for node in self._cluster.nodes:
-            if node not in self._operator.moved and (names := kept_copies_among(node.storage.files)):
+            if node not in self._operator.moved and (names := self._absences.needless_copies(node)):
                 self._cluster.fail(
                     f"needless kept copy: {min(names)} on {node}, although nothing has crashed"
                 )
