@@ -21,12 +21,14 @@ from shoal.node.persistence.errors import RdbError
 from shoal.node.persistence.rdb_reader import Auxiliary, RdbReader
 from shoal.node.persistence.snapshot_encoder import SnapshotEncoder
 from shoal.node.persistence.unserved_slots import KEPT_FIELD, Keeping, format_kept, parse_kept
+from shoal.node.replication.ancestry import parse_segments
 from shoal.node.runtime.disk.disk import Disk
 from shoal.node.runtime.disk.snapshot_file import SnapshotFile
 from shoal.node.runtime.process.log import Log
 from shoal.node.server.config.config import Config
 from shoal.node.server.replication.auxiliary_fields import basic_fields
 from shoal.node.server.replication.last_copy import KeptFile
+from shoal.node.server.replication.positions import ANCESTRY
 from shoal.node.server.replication.provenance import provenance_fields
 from shoal.node.server.server import Server
 from shoal.node.server.state.effects import KeepDataset, Need
@@ -54,7 +56,7 @@ def _read_description(disk: Disk, path: Path) -> KeptFile:
     fields: dict[bytes, bytes] = {}
     reader = RdbReader(verify_checksum=False)
     with suppress(OSError, RdbError), disk.open_to_read(path) as file:
-        while KEPT_FIELD not in fields and (chunk := file.read(HEADER_CHUNK_BYTES)):
+        while chunk := file.read(HEADER_CHUNK_BYTES):
             events = list(reader.feed(chunk))
             fields |= {event.name: event.value for event in events if isinstance(event, Auxiliary)}
             if not all(isinstance(event, Auxiliary) for event in events):
@@ -63,7 +65,7 @@ def _read_description(disk: Disk, path: Path) -> KeptFile:
     unix_seconds = parse_integer(fields.get(b"ctime", b"")) or 0
     if cause is Keeping.PENDING:  # a data file that was kept as it is
         return KeptFile(str(path), unix_seconds, None, 0)
-    return KeptFile(str(path), unix_seconds, cause, slots)
+    return KeptFile(str(path), unix_seconds, cause, slots, parse_segments(fields.get(ANCESTRY, b"")))
 
 
 class KeptCopies:

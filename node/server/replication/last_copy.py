@@ -28,11 +28,12 @@ A dataset's *timeline* has the time of its last writes.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Generator, Mapping
+from collections.abc import Callable, Generator, Mapping, Sequence
 from functools import partial
 from typing import NamedTuple
 
 from shoal.node.persistence.unserved_slots import Keeping, partial_slots, read_handoffs
+from shoal.node.replication.ancestry import Segment
 from shoal.node.replication.history import History
 from shoal.node.replication.timeline import parse_timeline
 from shoal.node.server.replication.lost_writes import LostWrites, Snapshot
@@ -51,6 +52,7 @@ class KeptFile(NamedTuple):
     unix_seconds: int
     cause: Keeping | None
     slots: int
+    ancestry: Sequence[Segment] = ()
 
 
 class LastCopy:
@@ -101,7 +103,7 @@ class LastCopy:
         auxiliary = snapshot.auxiliary
         is_ordinary_move = self._expects_other_data(auxiliary) and not self._is_of_lost_shard
         need = Need.OPTIONAL if self._is_cache or is_ordinary_move else Need.REQUIRED
-        if self.has_placed_data and not self._lost_writes.has_same_writes(snapshot):
+        if self.has_placed_data and not self._lost_writes.has_same_writes(snapshot.segments):
             relation = "other than"
         elif self._is_unrelated(snapshot, keys):
             relation = "unrelated to"
@@ -112,10 +114,18 @@ class LastCopy:
             need = Need.BEST_EFFORT
         else:
             return False
+        if self._has_copy():
+            self._saved = position
+            return False
         if not self.is_saving:
             request = KeepDataset(need, Keeping.FULL_SYNC, partial=self._partial_slots(), relation=relation)
             self._begin(request, partial(self._note_saved, position))
         return True
+
+    def _has_copy(self) -> bool:
+        """Whether this node has saved the same dataset aside before a restart."""
+        ancestries = (file.ancestry for file in self.files if file.cause is Keeping.FULL_SYNC)
+        return not self.is_saving and any(map(self._lost_writes.has_same_writes, ancestries))
 
     def _partial_slots(self) -> int:
         """Return the slots in which an unfinished import may have left a part of a value."""

@@ -18,7 +18,7 @@ Reports also go into the cluster's history, a list of recent events. `History` i
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 from shoal.cluster.effects import Level
@@ -86,10 +86,10 @@ class LostWrites:
         loss = self._compare(saved, snapshot, *fork)
         return loss is not None and loss.is_certain
 
-    def has_same_writes(self, snapshot: Snapshot) -> bool:
-        """Whether both ancestries end with the same write."""
+    def has_same_writes(self, ancestry: Sequence[Segment]) -> bool:
+        """Whether this ancestry and ours end with the same write."""
         ours = _last_write(self._positions.segments())
-        return ours is not None and ours == _last_write(snapshot.segments)
+        return ours is not None and ours == _last_write(ancestry)
 
     def report(self, snapshot: Snapshot, *, expects_other_data: bool) -> None:
         """Report the writes that this node has and the snapshot lacks. Call this before loading it.
@@ -198,7 +198,7 @@ class LostWrites:
         context.record(Kind.ROLE, text, tags=(tag,))
 
 
-def _last_write(segments: list[Segment]) -> tuple[str, int] | None:
+def _last_write(segments: Sequence[Segment]) -> tuple[str, int] | None:
     """Return the replication ID and the offset of an ancestry's last write, if those are known."""
     written = [segment for segment in segments if segment.has_writes]
     if not written or written[-1].tail:
