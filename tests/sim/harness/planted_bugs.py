@@ -236,10 +236,11 @@ def delete_foreign_keys_at_start(patch: MonkeyPatch) -> None:
     patch.setattr(ownership, "reconcile_with_dataset", delete_keys)
 
 
-@bug("lost:|last copy:", fault="pause", operation="reshard_by_key", first_seed=4)
+@bug("lost:|last copy:", fault="pause", operation="reshard_by_key", first_seed=99)
 def let_concurrent_reshards_race(patch: MonkeyPatch) -> None:
-    """The greater epoch always wins a slot, so the loser removes its keys."""
+    """The greater epoch always wins a slot, and the loser deletes its keys."""
     patch.setattr(open_slots, "adjust_for_migration", lambda context, claimant, contested, won: won)
+    remove_keys_without_a_kept_copy(patch)
 
 
 @bug("lost:", operation="reshard_by_key", needs=lambda options: options.script_share, first_seed=4)
@@ -260,7 +261,7 @@ def _delete_slot(slot: int) -> None:
 # Keys that are not served
 
 
-@bug("last copy:", needs=lambda options: options.forced == "slot_without_keys")
+@bug("last copy:", forced="slot_without_keys", first_seed=1)
 def remove_keys_without_a_kept_copy(patch: MonkeyPatch) -> None:
     genuine = removal.find_removal
     patch.setattr(removal, "find_removal", lambda holdings: genuine(holdings)._replace(to_keep=0))
@@ -513,7 +514,7 @@ def let_all_nodes_vote_in_a_large_cluster(patch: MonkeyPatch) -> None:
     fault="isolation",
     operation="fail_over",
     cluster_durable_replicas=1,
-    first_seed=83,
+    first_seed=96,
 )
 def confirm_without_a_replica(patch: MonkeyPatch) -> None:
     """The primary takes its own marker for an acknowledgment."""

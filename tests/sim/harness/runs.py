@@ -95,7 +95,7 @@ class Settings:
         options = replace(options, counts_copies=not bug or "too few copies" in bug.violation)
         options = self._add_liveness(options, seed)
         share = 0 if bug or "fresh" in self.features else FORCED_SHARE
-        options = with_forced_commands(options, seed, share, self.forced)
+        options = with_forced_commands(options, seed, share, self.forced or (bug.forced if bug else ""))
         return bug.focus(options) if self.is_focused else options
 
     def _add_liveness(self, options: Options, seed: int) -> Options:

@@ -69,7 +69,7 @@ def always_refuse(patch: MonkeyPatch) -> None:
     patch.setattr(SlotMigrations, "refuse", lambda *args: True)
 
 
-@handoff_bug("stuck|duplicated", 1, "restart", TARGET)
+@handoff_bug("stuck|duplicated", 1, "restart", SOURCE, first_seed=1)
 def forget_records_at_restart(patch: MonkeyPatch) -> None:
     patch.setattr(config_file, "parse_handoffs", lambda text: ())
 
@@ -79,7 +79,7 @@ def keep_records_from_replicas(patch: MonkeyPatch) -> None:
     patch.setattr(Journal, "copy", lambda journal, text: None)
 
 
-@handoff_bug("keys are duplicated", 5, "stalled-replication", SOURCE, b"ESTABLISH")
+@bug("too few copies", operation="reshard_atomically", feature="durable", first_seed=2)
 def do_not_wait_for_replicas(patch: MonkeyPatch) -> None:
     patch.setattr(Journal, "_is_replicated", lambda *args: True)
 

@@ -35,7 +35,7 @@ def test_a_fault_in_durable_mode_loses_no_write(fault):
 
 def test_a_replaced_target_may_lose_a_write_that_only_some_of_its_replicas_have_confirmed():
     """The drained source's replica joins the target and is elected, while the first one is cut off."""
-    trial = Trial(448347, "late-claim", 233)
+    trial = Trial(448347, "late-claim", 232)
     trial.run()
     assert any(0 < write.replicas < write.requested_replicas for write in trial.acknowledged)
 
