@@ -193,7 +193,7 @@ async def reload_rdb(server: Server, log: Log, saver: RdbSaver, request: Reload,
             raise OSError("it could not be written")
         if request.flush:
             _clear(server)
-            loading = _load_and_warn(server, saver, log, adopts_pops=not request.save)
+            loading = _load_and_warn(server, saver, log, is_just_saved=request.save)
             await _load_in_slices(loading, server, saver.disk.system)
         else:
             _merge_rdb(server, saver.path, replace=request.merge)
@@ -207,9 +207,18 @@ async def reload_rdb(server: Server, log: Log, saver: RdbSaver, request: Reload,
 
 
 def _drop_unserved(server: Server, log: Log, *, is_aof: bool) -> None:
-    """After a reload: delete the keys that the file marks as not served. A cluster node hides them still."""
-    slots = server.keyspace.slots_with_keys(find_unserved(server.marks.loaded, is_aof=is_aof).slots)
-    if slots and server.cluster is None:
+    """After a reload: delete the keys that the file marks as not served."""
+    slots = find_unserved(server.marks.loaded, is_aof=is_aof).slots
+    if server.cluster is None:
+        server.marks.start(None)  # or our own files would mark the later keys of these slots
+    elif is_aof or server.cluster.view.myself.is_replica:
+        return  # the AOF is the node's own, and a replica keeps what its primary has
+    else:
+        server.cluster.update_gates()  # restores this node's own mark
+        view = server.cluster.view
+        for still_marked in view.stray_bits, *(each.slots for each in view.handoffs.values()):
+            slots &= ~still_marked  # the usual job decides about these
+    if slots := server.keyspace.slots_with_keys(slots):
         from shoal.node.runtime.disk import unserved_keys
 
         unserved_keys.drop_after_reload(server, slots)
@@ -222,16 +231,16 @@ def _clear(server: Server) -> None:
     server.keyspace.set_module_data({})
 
 
-def _load_and_warn(server: Server, saver: RdbSaver, log: Log, *, adopts_pops: bool) -> Slices[None]:
+def _load_and_warn(server: Server, saver: RdbSaver, log: Log, *, is_just_saved: bool) -> Slices[None]:
     """Load an RDB file, and log what was left out, as at startup.
 
     With `at-least-once-pops`, the file lists the popped elements that no client has acknowledged.
-    `adopts_pops` returns them to their lists. That is wrong for a file just saved, whose clients still run.
+    They return to their lists, unless the file was just saved, so that its clients still run.
     """
     loader = yield from load_rdb(server, saver.path, keep_expired=False, disk=saver.disk)
     server.marks.load(loader.auxiliary)
-    _drop_unserved(server, log, is_aof=False)
-    if adopts_pops:
+    if not is_just_saved:
+        _drop_unserved(server, log, is_aof=False)
         server.pop_log.load(loader.auxiliary)
     for text in loader.warnings:
         log.warning(text)

@@ -77,7 +77,7 @@ def _is_copy_of_file(server: Server, copy: KeptFile, unserved: Unserved) -> bool
 
 
 def drop_after_reload(server: Server, slots: int) -> None:
-    """After DEBUG RELOAD or LOADAOF without a cluster: delete the marked keys. They stay in the file."""
+    """After DEBUG RELOAD or LOADAOF: delete the marked keys. They stay in the file."""
     found = removal.find_removal(Holdings(stray=slots))._replace(to_keep=0)
     for _ in _remove(server, found, Need.BEST_EFFORT):
         pass

@@ -33,6 +33,7 @@ from shoal.node.server.state.remembered_pops import Pop
 from tests.cli.conftest import shoal
 from tests.processes.nodes import PATIENT_MS
 from tests.support.patience import DEADLINE_SECONDS
+from tests.support.snapshot_headers import add_header_field
 
 pytestmark = pytest.mark.processes
 
@@ -131,13 +132,6 @@ def test_a_folder_of_plain_snapshots_is_restored(emptied, tmp_path):
     (tmp_path / "nodes.json").unlink()
     assert shoal("restore", emptied.url, tmp_path).status == 0
     assert contents(emptied) == DATA
-
-
-def add_header_field(snapshot: Path, name: bytes, value: bytes) -> None:
-    """Insert an auxiliary field after the version, and turn the checksum off."""
-    data = snapshot.read_bytes()
-    field = b"\xfa" + encode_string(name) + encode_string(value)
-    snapshot.write_bytes(data[:9] + field + data[9:-8] + bytes(8))
 
 
 def plain_snapshot_with(folder: Path, key: str) -> Path:
