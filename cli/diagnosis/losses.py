@@ -71,8 +71,9 @@ def _describe_copy(copy: re.Match[str]) -> str:
         return f"{copy['path']} is a whole snapshot{when}"
     ranges = [(int(first), int(last)) for first, last in re.findall(r"(\d+)-(\d+)", copy["ranges"])]
     shown = ranges_to_bits((first, last) for first, last in ranges if first <= last < SLOT_COUNT)
-    more = int(copy["slots"]) - shown.bit_count()
-    slots = slot_names(shown) + (f" and {more} more" if more > 0 else "")
+    slots = slot_names(shown)
+    if int(copy["slots"]) > shown.bit_count() > 0:  # INFO lists only the first ranges
+        slots = f"{copy['slots']} slots, beginning with slot {ranges[0][0]}"
     return f"{copy['path']} has {slots}{when}: {_CAUSES[copy['cause']]}"
 
 

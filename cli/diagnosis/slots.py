@@ -101,8 +101,8 @@ def stray_keys(poll: ClusterPoll) -> Iterator[Finding]:
         yield Finding(
             "stray-keys",
             f"{member} has keys in {slot_names(condition.slots)}, which it does not own.",
-            ["No client can read them, because the move of their slot was closed before its end"],
-            "Move them to their owner.",
+            ["No client can read them, since a move was closed before its end or DELSLOTS gave the slot up"],
+            "Move them to their owner. That also brings back those that clients have deleted since.",
             [member.id],
             condition.slots,
             is_warning=True,
