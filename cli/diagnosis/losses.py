@@ -68,7 +68,7 @@ def _describe_copy(copy: re.Match[str]) -> str:
     saved = datetime.fromtimestamp(int(copy["time"]), UTC).strftime("%Y-%m-%d %H:%M:%S UTC")
     when = f", from {saved}" if int(copy["time"]) else ""
     if copy["cause"] not in _CAUSES:
-        return f"{copy['path']} is a whole snapshot{when}"
+        return f"{copy['path']} is a snapshot without a list of its slots{when}"
     ranges = [(int(first), int(last)) for first, last in re.findall(r"(\d+)-(\d+)", copy["ranges"])]
     shown = ranges_to_bits((first, last) for first, last in ranges if first <= last < SLOT_COUNT)
     slots = slot_names(shown)
