@@ -537,6 +537,8 @@ class Server:
     def become_primary(self) -> None:
         """Stop replicating."""
         self.replication.become_primary()
+        if self.cluster is None:
+            self.marks.start(None)  # it serves all slots now, whatever a former primary has marked
 
     def follow_primary(self, host: str, port: int) -> None:
         """Replicate from another node."""
