@@ -50,8 +50,11 @@ def lost_keys(poll: ClusterPoll) -> Iterator[Finding]:
                 summary = f"The shard of {member} may have lost keys in the last 24 hours."
                 yield Finding(cause, summary, notes[-1:], advice, [member.id], is_warning=True)
         if report.number("rdb_kept_copies"):
-            copies = (_match_copy(text) for name, text in report.fields.items() if name.startswith(_COPY))
-            evidence = [_describe_copy(copy) for copy in copies if copy]
+            texts = (text for name, text in report.fields.items() if name.startswith(_COPY))
+            copies = list(filter(None, map(_match_copy, texts)))
+            notes = report.recent_event_texts(Kind.REPLICATION, member.id, MEMORY_SECONDS)
+            evidence = [_describe_copy(copy) for copy in copies]
+            evidence += [text for text in notes if any(copy["path"] in text for copy in copies)]
             yield Finding(
                 "kept-copy",
                 f"{member} has kept keys aside that other nodes may lack.",
