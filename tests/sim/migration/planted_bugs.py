@@ -19,6 +19,7 @@ from shoal.node.server.cluster.migration.slot_migrations import SlotMigrations
 from tests.sim.absences.trial import Absence
 from tests.sim.harness.bugs import bug
 from tests.sim.migration.trial import LAYOUTS, SOURCE, TARGET, Trial, find_steps
+from tests.sim.migration.unheard_claim import UnheardClaim
 
 
 def handoff_bug(
@@ -69,7 +70,7 @@ def always_refuse(patch: MonkeyPatch) -> None:
     patch.setattr(SlotMigrations, "refuse", lambda *args: True)
 
 
-@handoff_bug("stuck|duplicated", 1, "restart", SOURCE, first_seed=1)
+@bug("a write is lost", trial=lambda seed: UnheardClaim())
 def forget_records_at_restart(patch: MonkeyPatch) -> None:
     patch.setattr(config_file, "parse_handoffs", lambda text: ())
 

@@ -255,4 +255,4 @@ def test_a_returning_source_finishes_although_the_target_has_moved_to_another_sh
     move.network.heal()
     move.run_until(lambda: not any(node.view.handoffs for node in move.nodes), "the migration ends")
     assert move.ask(successor, "GET", KEY) == "value"
-    assert not len(source.server.keyspace)
+    move.run_until(lambda: not len(source.server.keyspace), "the source removes its copy")

@@ -15,6 +15,7 @@ from tests.sim.harness.bugs import bugs_of
 from tests.sim.harness.probes import probe
 from tests.sim.harness.runs import is_found
 from tests.sim.migration.trial import FAULTS, LAYOUTS, SOURCE, TARGET, Trial, find_steps, record_steps
+from tests.sim.migration.unheard_claim import UnheardClaim
 
 steps_from = cache(find_steps)
 
@@ -81,6 +82,10 @@ def test_an_import_that_is_cancelled_before_the_source_hears_of_it_can_be_repeat
         return hits
 
     assert any(map(is_cancelled_early, range(11, 51)))
+
+
+def test_a_source_that_restarts_after_its_grant_takes_no_write():
+    UnheardClaim().run()
 
 
 def test_a_seed_determines_the_run():

@@ -223,7 +223,7 @@ def test_a_takeover_saves_the_keys_of_slots_that_were_forced_back_on_their_empty
     replica.start()
     move.run(3000)
     move.ask(replica, "CLUSTER", "FAILOVER", "TAKEOVER")
-    move.run_until(lambda: not stages(replica), "the handoff ends")
+    move.run_until(lambda: not (stages(replica) or replica.view.stray_bits), "the keys are removed")
     assert move.ask(move.source, "GET", KEY) is None
     assert kept_key_counts(replica) == [1]
 
