@@ -21,6 +21,7 @@ from typing import TYPE_CHECKING
 
 from shoal.cli.torture.history import Outcome
 from shoal.cluster.events import SetSlotStable
+from shoal.cluster.state.handoff_state import Stage
 from tests.sim.checkers import Checker, Step, Violation
 from tests.sim.checkers.datasets import (
     PARTIAL,
@@ -117,6 +118,10 @@ class UnservedKeys(Checker):
         slot_bits, held = primary.view.myself.slot_bits, _values_of(replica)
         self._required -= _in_slots(_values_of(primary), slot_bits) - held
         self._reclaimed |= _in_slots(held, slot_bits)
+        for handoff in replica.view.handoffs.values():
+            # The replica has missed the end of this import, so it cannot tell which keys were deleted since.
+            if handoff.stage is Stage.ARRIVING:
+                self._displaced |= _in_slots(held, handoff.slots & slot_bits)
 
     # --- what the nodes do -------------------------------------------------------------------------
 

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from shoal.cluster.state.handoff_state import Stage
 from tests.sim.checkers.reported_losses import LossesAreReported
 from tests.sim.checkers.shared_names import SharedNames
+from tests.sim.checkers.unserved_keys import UnservedKeys
 from tests.sim.harness.probes import probe
 from tests.sim.harness.runs import Settings
 from tests.sim.harness.world import World
@@ -54,3 +56,16 @@ def test_an_edit_that_arrives_after_a_soft_reset_stays_local():
     options = replace(options, changes_per_burst=5, duration_ms=5000, operation_every_ms=500)
     with probe(SharedNames, "turned", has_edit_missed_reset) as hits:
         simulate_until(hits, options, first_seed=1, faults=("late_packets",), operations=("reset_replica",))
+
+
+def test_a_replica_that_takes_over_without_the_end_of_an_import_only_keeps_its_keys():
+    def has_missed_the_end(checker, replica, primary):
+        arriving = [each for each in replica.view.handoffs.values() if each.stage is Stage.ARRIVING]
+        return any(each.slots & primary.view.myself.slot_bits for each in arriving)
+
+    seed = 1287720993
+    world = World(seed, Settings().options(seed))
+    with probe(UnservedKeys, "taking_over", has_missed_the_end) as hits:
+        world.simulate()
+    assert hits
+    assert world.counts["displaced values kept"]
