@@ -233,13 +233,15 @@ def _on_slots_lost(context: SlotContext, claimant: Node, lost: int) -> None:
     view = context.view
     if claimant.is_in_shard_of(me):
         context.imported_bits.clear()  # a replaced primary must not defend its last slots
+    has_slots = me.shard_primary.slot_count > 0
+    if not has_slots:
+        successor = claimant if claimant.is_in_shard_of(me) else own_shard(view).owner
+        if successor is not None:
+            own_role.follow_new_owner(context, successor)  # with our marks, which no partial resync repeats
+            return
     if me.is_primary:
         open_slots.drop_stale_marks(context)
-    if me.shard_primary.slot_count:
-        return
-    successor = claimant if claimant.is_in_shard_of(me) else own_shard(view).owner
-    if successor is not None:
-        own_role.follow_new_owner(context, successor)
+    if has_slots:
         return
     if handoffs.slots_in_stages(view, Stage.ARRIVING, Stage.ACCEPTED):
         return

@@ -284,3 +284,14 @@ def test_nothing_is_deleted_if_the_one_function_finds_nothing(cause, monkeypatch
             holder = start_standalone(move, holder)
     move.run(5000)
     assert len(holder.server.keyspace) == 1
+
+
+def test_a_replaced_source_still_knows_its_open_slot_when_it_takes_over_again():
+    move = Move((1, 0, 0))
+    source, successor = move.shards[0]
+    move.send_keys(KEY)
+    for node in (successor, source):
+        move.ask(node, "CLUSTER", "FAILOVER")
+        move.run(2000)
+        assert node.server.is_primary
+    assert "ASK 0" in str(move.ask_all(source, [("GET", KEY)]))
