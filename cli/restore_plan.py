@@ -1,14 +1,16 @@
 """Decide which slots `shoal restore` takes from which snapshot, and in which order.
 
-How it arises: a slot's keys can be in several snapshots, because of a migration or a failover.
-Why it matters: a copy that no client could read may have keys that were deleted, or a part of a value.
-The rule: a slot comes from the node that nodes.json names as its owner, and from the node to which that was
-moving it key by key. Only if the owner's file marks the slot as not served do the other files count.
+How it arises: a slot's keys can be in several snapshots, because of a migration or a failover. The header of
+a snapshot names the migrations at the time of the save, but not how they ended.
+Why it matters: what the header calls a partial copy may be the only one.
+The rule: a copy is left out only if nodes.json names another snapshot as the owner of its slot. Everything
+else is restored, and of two values the more reliable one wins.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
+from enum import IntEnum
 from functools import reduce
 from operator import or_
 from pathlib import Path
@@ -16,18 +18,39 @@ from typing import NamedTuple
 
 from shoal.cli.backup_files import Snapshot
 from shoal.cluster.slot_sets import ALL_SLOTS
+from shoal.cluster.state.handoff_state import PAUSED_ON_SOURCE, Handoff, Stage
+
+
+class Rank(IntEnum):
+    """What a slot's keys were to the node that saved them. The most reliable comes first."""
+
+    SERVED = 0
+    SHADOWED = 1
+    """In a slot that another node owns, or on a primary that had not learned of its successor yet."""
+    PAUSED = 2
+    """Complete, but the target of a migration may have served the slot since."""
+    HIDDEN = 3
+    """The copy of a migration that was still arriving, or was being deleted."""
 
 
 class Contents(NamedTuple):
     """What a snapshot holds. A database above 0 counts for its home slot."""
 
     occupied: int
-    unserved: int = 0
-    """The slots that it marks as not served."""
+    handoffs: Sequence[Handoff]
     tombstones: Sequence[bytes] = ()
     """The keys in doubt that it lacks. Another snapshot may have an outdated copy of them."""
-    databases: int = 0
-    """The home slots of its databases above 0."""
+    withheld: Sequence[Handoff] = ()
+    """Those of `handoffs` whose keys the node was writing into a kept copy."""
+
+    @property
+    def doubted(self) -> int:
+        """The slots with hidden keys that their owner may lack."""
+        return self.occupied & _union(each.slots for each in self.withheld)
+
+    def copies(self, rank: Rank) -> int:
+        """The slots for which the header gives this rank or a worse one."""
+        return _union(each.slots for each in self.handoffs if _rank_of(each.stage) >= rank)
 
 
 class Part(NamedTuple):
@@ -35,6 +58,7 @@ class Part(NamedTuple):
 
     snapshot: Snapshot
     slots: int
+    rank: Rank
 
 
 class Plan(NamedTuple):
@@ -43,8 +67,6 @@ class Plan(NamedTuple):
     overlap: int
     """The slots that have keys in several parts."""
     tombstones: frozenset[bytes]
-    missing: int
-    """The slots that their owner's file marks as not served, and of which no other file has keys."""
 
     def slots_from(self, path: Path) -> int:
         """Return the slots that are restored from this snapshot."""
@@ -55,20 +77,8 @@ def plan_restore(
     snapshots: Sequence[Snapshot], contents: Mapping[Path, Contents], *, last_wins: bool
 ) -> Plan:
     """Split the snapshots into parts. `last_wins` says that a later part overwrites an earlier one."""
-    own_parts = []
-    guest_parts = []
-    lacking = _union(each.owned & contents[each.path].unserved for each in snapshots)
-    for snapshot in snapshots:
-        content = contents[snapshot.path]
-        served = ALL_SLOTS & ~content.unserved
-        foreign = _foreign_slots(snapshot, snapshots)
-        # This part may lack keys, because it also brings the definitions.
-        own_parts.append(Part(snapshot, served & ~foreign))
-        arriving = snapshot.importing & _union(each.migrating for each in snapshots)
-        # Valkey spreads every database over all shards, so a database away from its home slot is normal.
-        if slots := served & foreign & content.occupied & (arriving | lacking | content.databases):
-            guest_parts.append(Part(snapshot, slots))
-    parts = guest_parts + own_parts if last_wins else own_parts + guest_parts
+    parts = [part for snapshot in snapshots for part in _split(snapshot, snapshots, contents)]
+    parts.sort(key=lambda part: -part.rank if last_wins else part.rank)
     seen = 0
     overlap = 0
     for part in parts:
@@ -76,19 +86,48 @@ def plan_restore(
         overlap |= seen & occupied
         seen |= occupied
     tombstones = frozenset(key for each in contents.values() for key in each.tombstones)
-    return Plan(parts, overlap, tombstones, missing=lacking & ~seen)
+    return Plan(parts, overlap, tombstones)
 
 
-def _foreign_slots(snapshot: Snapshot, snapshots: Sequence[Snapshot]) -> int:
-    """Return the slots of the other nodes. If two claim a slot, the greater epoch wins it."""
+def _split(
+    snapshot: Snapshot, snapshots: Sequence[Snapshot], contents: Mapping[Path, Contents]
+) -> list[Part]:
+    """Return a snapshot's parts. The served one may lack keys, because it also brings the definitions."""
+    own = contents[snapshot.path]
     others = [other for other in snapshots if other is not snapshot]
-    lost = _union(other.owned for other in others if other.epoch > snapshot.epoch)
-    return owned_slots(others) & ~snapshot.owned | lost
+    lost = snapshot.owned & _union(other.owned for other in others if other.epoch > snapshot.epoch)
+    stray = own.occupied & owned_slots(others) & ~snapshot.owned
+    shadowed = (snapshot.importing | lost | stray) & ~own.copies(Rank.PAUSED)
+
+    def superseded(rank: Rank) -> int:
+        return _union(other.owned & ~contents[other.path].copies(rank) for other in others)
+
+    lesser = {
+        Rank.SHADOWED: shadowed,
+        Rank.PAUSED: own.copies(Rank.PAUSED) & ~own.copies(Rank.HIDDEN) & ~superseded(Rank.PAUSED),
+        Rank.HIDDEN: own.copies(Rank.HIDDEN) & ~superseded(Rank.HIDDEN),
+    }
+    parts = [Part(snapshot, ALL_SLOTS & ~shadowed & ~own.copies(Rank.PAUSED), Rank.SERVED)]
+    for rank, slots in lesser.items():
+        if slots & own.occupied:
+            parts.append(Part(snapshot, slots & own.occupied, rank))
+    return parts
 
 
 def owned_slots(snapshots: Iterable[Snapshot]) -> int:
     """The slots for which nodes.json names an owner. There are none without that file."""
     return _union(snapshot.owned for snapshot in snapshots)
+
+
+def migrating_slots(snapshots: Iterable[Snapshot]) -> int:
+    """The slots that their owner was moving key by key, according to nodes.json."""
+    return _union(snapshot.migrating for snapshot in snapshots)
+
+
+def _rank_of(stage: Stage) -> Rank:
+    if stage is Stage.ACCEPTED:
+        return Rank.SERVED
+    return Rank.PAUSED if stage in PAUSED_ON_SOURCE else Rank.HIDDEN
 
 
 def _union(slot_sets: Iterable[int]) -> int:

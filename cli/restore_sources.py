@@ -18,9 +18,7 @@ from shoal.cli.restore_plan import owned_slots
 from shoal.cluster.nodes_conf.config_checks import NodesConfError
 from shoal.cluster.nodes_conf.config_file import parse_config
 from shoal.cluster.slots import SLOT_COUNT
-from shoal.cluster.state.handoff_state import Stage
-from shoal.cluster.state.saved import restore_view
-from shoal.cluster.state.shards import own_shard
+from shoal.cluster.state.handoff_state import Handoff
 
 _SNAPSHOTS = "*.[rR][dD][bB]"
 
@@ -55,23 +53,13 @@ def find_gaps(source: Path, snapshots: Sequence[Snapshot]) -> Iterator[str]:
             yield f"{path} is left out, because it is no part of this backup."
 
 
-def unserved_beside(aof: Path) -> int:
-    """Return the slots that an AOF's node did not serve, if its nodes.conf is there."""
+def handoffs_beside(aof: Path) -> tuple[Handoff, ...]:
+    """Return the migrations of an AOF's node. Only its nodes.conf has those since the last rewrite."""
     path = aof.parent.parent / CONFIG_FILE
-    if aof.suffix != ".manifest" or not path.exists():
-        return 0
     try:
-        view = restore_view(parse_config(path.read_bytes()), now_ms=0)
+        return parse_config(path.read_bytes()).handoffs if aof.suffix == ".manifest" and path.exists() else ()
     except NodesConfError as problem:
         raise CliError(f"cannot read {path} ({problem}); move it away to restore the AOF alone") from problem
-    served = own_shard(view).slots | view.importing_bits
-    unserved = view.assigned_bits
-    for handoff in view.handoffs.values():
-        if handoff.stage is Stage.ACCEPTED:
-            served |= handoff.slots
-        else:
-            unserved |= handoff.slots
-    return unserved & ~served
 
 
 def _unread_rest(path: Path) -> Iterator[str]:

@@ -15,11 +15,9 @@ from shoal.cli.file_checks import aof_files, is_aof
 from shoal.cli.local.state import read_log
 from shoal.cli.network.blocking import BlockingClient
 from shoal.cli.network.client import Client, Credentials, connected
-from shoal.cluster.state.handoff_state import parse_ranges
 
 _DIRECTIVES = {"enable-debug-command": "local"}
 _SKIPPED_DATA = r"RDB: skipping the data of the module type (.+)"
-_UNSERVED = r"slots that the file marks as not served: ([0-9:-]+)"
 _TRUNCATED = r"Truncating the AOF (.+) at offset"
 _LEFT_OUT_LIBRARY = r"The library b'(\w+)' is left out: (.+)"
 
@@ -38,8 +36,6 @@ class SnapshotServer:
         """Unlike `link`, it limits neither the time of a call nor the size of payloads."""
         self.omissions: list[str] = []
         """A sentence for each part of the file that was not loaded."""
-        self.unserved = 0
-        """The slots whose keys were left out, because the file marks them as not served."""
 
     async def load(self, snapshot: Path) -> None:
         """Replace the server's data with that of a snapshot, and select database 0 on `link`."""
@@ -61,7 +57,6 @@ class SnapshotServer:
         wait_for_returned_pops(self.client)
         self._loaded = snapshot
         log = self._log().removeprefix(earlier_log)
-        self.unserved = sum(map(parse_ranges, re.findall(_UNSERVED, log)))
         self.omissions = [
             *(
                 f"{snapshot.name} loads without the module data {each}"

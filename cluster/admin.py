@@ -39,10 +39,11 @@ from shoal.cluster.machine_context import MachineContext
 from shoal.cluster.membership import feigning, forgetting, links, removal
 from shoal.cluster.replacement import newcomer
 from shoal.cluster.sentinel import requested_failover
-from shoal.cluster.slot_owners import epochs, handoffs, own_role, setslot, stray_keys
+from shoal.cluster.slot_owners import epochs, handoffs, own_role, setslot
 from shoal.cluster.slot_sets import ALL_SLOTS, ranges_to_bits, slots_of
 from shoal.cluster.slots import slot_ranges
 from shoal.cluster.state.context import AdminError, Context, Election
+from shoal.cluster.state.drain_records import NO_DRAINS
 from shoal.cluster.state.history import Kind
 from shoal.cluster.state.names import bus_address
 from shoal.cluster.state.node import Node
@@ -195,6 +196,7 @@ def _reset(context: MachineContext, *, hard: bool) -> None:
     me.migrate_to = False
     feigning.reset(context)
     view.records.clear()
+    view.drains = NO_DRAINS
     view.election_epochs.clear()
     leader.begin_new_shard(context)
     if hard:
@@ -251,7 +253,6 @@ def _add_slots(context: Context, slots: Iterable[int]) -> None:
         if context.view.slot_owner[slot] is not None:
             raise AdminError(f"Slot {slot} is already busy")
     handoffs.refuse_if_migrating(context, bits)
-    stray_keys.refuse_slots(context, bits)
     for slot in slots_of(bits & context.view.importing_bits):
         context.view.mark_importing(slot, None)
     context.view.assign(bits, context.myself)
@@ -276,7 +277,6 @@ def _flush_slots(context: Context) -> None:
 def _release_slots(context: Context, bits: int) -> None:
     """Leave slots without an owner. Raises AdminError if one is in an atomic migration."""
     handoffs.refuse_if_migrating(context, bits)
-    context.view.left_open_bits |= bits & context.myself.slot_bits  # a repair goes on to move their keys
     context.view.unassign(bits)
     for slot in slots_of(bits & context.view.migrating_bits):
         context.view.mark_migrating(slot, None)

@@ -13,10 +13,10 @@ from shoal.cluster.events import (
     DropHandoff,
     Event,
     ExportEnded,
+    HandoffKeysKept,
     HandoffsCopied,
     HealthChanged,
     HostnameResolved,
-    ImportsChecked,
     LayoutRewritten,
     LayoutSet,
     LinkClosed,
@@ -32,7 +32,6 @@ from shoal.cluster.events import (
     SettingsChanged,
     SnapshotSaved,
     SnapshotTaken,
-    StrayKeysRemoved,
     SyncRefused,
     WinNotSaved,
     WriteRequested,
@@ -59,10 +58,10 @@ from shoal.cluster.machine_context import MachineContext
 from shoal.cluster.membership import hostnames, links, pings, publishing
 from shoal.cluster.replacement import newcomer
 from shoal.cluster.slot_owners import (
+    drain_gossip,
     handoffs,
     open_slots,
     ownership,
-    stray_keys,
 )
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.names import safe_zone
@@ -73,6 +72,7 @@ def dispatch(context: MachineContext, event: Event) -> AnswerAdmin | None:
     match event:
         case LinkConnected(link):
             desired_states.on_connected(context, link)
+            drain_gossip.on_connected(context, link)
             pings.on_connected(context, link)
         case LinkClosed():
             discovery.on_closed(context, event)
@@ -116,12 +116,8 @@ def dispatch(context: MachineContext, event: Event) -> AnswerAdmin | None:
             manual_failover.on_writes_paused(context)
         case OpenSlotsCopied():
             open_slots.receive_full_sync(context, event)
-        case SaveHandoff() | DropHandoff() | HandoffsCopied() | ClaimSlots():
+        case SaveHandoff() | DropHandoff() | HandoffKeysKept() | HandoffsCopied() | ClaimSlots():
             handoffs.handle(context, event)
-        case StrayKeysRemoved(slots):
-            stray_keys.end(context, slots)
-        case ImportsChecked(confirmed, denied):
-            stray_keys.correct_imports(context, confirmed, denied)
         case PublishToCluster():
             publishing.forward(context, event)
         case SettingsChanged():

@@ -15,6 +15,7 @@ from shoal.support.lazy_dataclasses import dataclass
 
 if TYPE_CHECKING:
     from shoal.cluster.bus.messages import Message
+    from shoal.cluster.state.drain_records import Drain
 
 RESTARTED_EMPTY = "This master came back without its data and waits for a replica that has them to take over"
 """The error with which such a node refuses to change or list its slots."""
@@ -97,6 +98,15 @@ class ReportAbandonedCopy:
 
     was_primary: bool = False
     """Whether it took those writes itself, before it was replaced."""
+
+
+@dataclass(frozen=True, slots=True)
+class PrepareDiscard:
+    """Save the keys aside and report their loss, so that `Dataset.may_discard` holds. Repeated until then."""
+
+    drain: Drain
+    slots: int | None = None
+    """If the record is a handoff receipt, the slots of that handoff. Otherwise all keys go."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -214,6 +224,7 @@ Effect = (
     | TryLogin
     | ResetDataset
     | ReportAbandonedCopy
+    | PrepareDiscard
     | ExportSlots
     | LeaveCluster
     | ReplicateOpenSlots

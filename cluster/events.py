@@ -358,18 +358,10 @@ class DropHandoff:
 
 
 @dataclass(frozen=True, slots=True)
-class StrayKeysRemoved:
-    """The stray keys of these slots are gone, also from the files and the replicas."""
+class HandoffKeysKept:
+    """The keys of a doubted handoff are in a kept copy, so they may be deleted."""
 
-    slots: int
-
-
-@dataclass(frozen=True, slots=True)
-class ImportsChecked:
-    """The owner of some slots has said which of them it is moving to our shard key by key."""
-
-    confirmed: int
-    denied: int
+    name: str
 
 
 @dataclass(frozen=True, slots=True)
@@ -377,6 +369,8 @@ class HandoffsCopied:
     """On a replica: these are all handoffs of its primary."""
 
     handoffs: tuple[Handoff, ...]
+    doubted: frozenset[str]
+    """The names of those that the primary has not confirmed."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -386,7 +380,7 @@ class ClaimSlots:
     slots: int
 
 
-HandoffEvent = SaveHandoff | DropHandoff | HandoffsCopied | ClaimSlots
+HandoffEvent = SaveHandoff | DropHandoff | HandoffKeysKept | HandoffsCopied | ClaimSlots
 
 
 @dataclass(frozen=True, slots=True)
@@ -496,7 +490,5 @@ Event = (
     | SlotChangedByPrimary
     | OpenSlotsCopied
     | HandoffEvent
-    | StrayKeysRemoved
-    | ImportsChecked
     | AdminRequest
 )

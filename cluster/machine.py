@@ -70,13 +70,14 @@ from shoal.cluster.membership import crash_loop, failure_detection, hostnames, l
 from shoal.cluster.sentinel import requested_failover
 from shoal.cluster.settings import DEFAULT_PRIORITY, ClusterSettings, Dataset
 from shoal.cluster.slot_owners import (
+    drained_shards,
     handoffs,
+    inherited_handoffs,
     open_slots,
     outdated_handoffs,
     own_role,
     releases,
     setslot,
-    stray_keys,
 )
 from shoal.cluster.state.empty_waits import Wait
 from shoal.cluster.state.handoff_state import Handoff
@@ -114,6 +115,7 @@ class ClusterMachine:
         view = restore_view(saved, now_ms) if saved is not None else _fresh_view(rng, now_ms, known_as)
         if not view.myself.shard_id:
             view.myself.shard_id = known_as.shard_id if known_as else f"{rng.getrandbits(160):040x}"
+        inherited_handoffs.doubt_after_restart(view)
         self.view: Final = view
         """This node's view of the cluster. It is always the same object, so callers may keep a reference."""
         self._context = MachineContext(view, settings, rng, dataset)
@@ -190,10 +192,6 @@ class ClusterMachine:
     @property
     def has_data_of_lost_shard(self) -> bool:
         return shard_data.is_of_lost_shard(self._context)
-
-    @property
-    def has_data_of_working_shard(self) -> bool:
-        return shard_data.is_of_working_shard(self._context)
 
     @property
     def rejoin_obstacle(self) -> str:
@@ -280,7 +278,10 @@ class ClusterMachine:
         return len(failure_detection.reporters_of(node, now_ms, self.settings.node_timeout_ms))
 
     def must_wait(self, request: SetSlot, now_ms: int) -> bool:
-        """Whether SETSLOT cannot run yet. The caller asks again later."""
+        """Whether SETSLOT must wait, because it would end an import on a primary that may have been replaced.
+
+        The caller asks again later.
+        """
         return setslot.must_wait(self._context, request, now_ms)
 
     @property
@@ -333,7 +334,7 @@ class ClusterMachine:
 
     @property
     def hidden_slots(self) -> int:
-        """The slots whose keys are stray, or here only as the copy of a migration."""
+        """The slots whose keys are here only as the copy of a migration."""
         return handoffs.hidden_slots(self.view)
 
     @property
@@ -449,7 +450,7 @@ class ClusterMachine:
         if context.view.releases:
             releases.advance(context)
         if context.myself.is_replica:
-            own_role.follow_next_primary(context)
+            drained_shards.follow_next_primary(context)
             election.advance(context)
         else:
             reelection.advance(context)
@@ -462,12 +463,11 @@ class ClusterMachine:
         own_role.follow_successor(context)
         if context.view.promoted_replicas:
             own_role.follow_promoted_replica(context)
+        if context.view.keeps_lost_keys:
+            drained_shards.discard_if_outdated(context)
         if context.view.handoffs:
             handoffs.advance(context)
-        if context.topology_changed:
-            stray_keys.update(context)
-        if context.heir is not None:
-            own_role.follow_heir(context, context.heir)
+            drained_shards.record_inherited_drain(context)
 
         # 3. What follows from the topology. `clean_stops` needs the new cluster state, and `leader` both.
         if context.settings.single_shard:

@@ -32,6 +32,7 @@ from shoal.cluster.membership import contact, failure_detection, gossip, links, 
 from shoal.cluster.replacement import invitations, newcomer, vacancies
 from shoal.cluster.sentinel import requested_failover
 from shoal.cluster.slot_owners import (
+    drain_gossip,
     epochs,
     old_files,
     own_role,
@@ -40,6 +41,7 @@ from shoal.cluster.slot_owners import (
 )
 from shoal.cluster.state import (
     desired_state,
+    drain_records,
     fencing_table,
     health,
     layout_status,
@@ -89,6 +91,8 @@ def receive(context: MachineContext, event: MessageReceived) -> None:
         _on_ping(context, event, message, link, sender)
     elif sender is not None:
         _on_other(context, event, header, link, sender)
+    elif isinstance(message, Module) and message.module == drain_records.MODULE_ID:
+        drain_gossip.receive_in_handshake(context, link, message.payload)
 
 
 def _on_introduction(
@@ -168,6 +172,8 @@ def _on_module(context: MachineContext, sender: Node, message: Module, link: Lin
             _on_health_message(context, sender, message, link)
         case layout_status.MODULE_ID:
             statuses.receive(context, sender, message, link)
+        case drain_records.MODULE_ID:
+            drain_gossip.receive(context, message.payload)
 
 
 def _on_records(context: Context, sender: Node, message: Module, link: Link) -> None:
@@ -215,6 +221,7 @@ def _on_ping(
             return
         _on_meet(context, header, link, sender, event.peer_ip)
     if message.kind is not MessageType.PONG:
+        drain_gossip.send_ahead(context, sender, link)
         records.send_news(context, sender, link)
         context.send(link, gossip.build_ping(context, sender, MessageType.PONG))
     elif link.is_outbound and link.node is not None:

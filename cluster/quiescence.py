@@ -41,7 +41,7 @@ def has_own_work(context: MachineContext) -> bool:
     # Slots are changing hands, we are replacing a lost node, or we may not serve yet after a restart.
     if view.handoffs or view.releases or view.replaces or view.feigns_failure or context.awaits_majority:
         return True
-    if view.stray_bits or leader.is_opening(context) or leader.is_outranked(context):
+    if leader.is_opening(context) or leader.is_outranked(context):
         return True
     if context.must_redial or (context.myself.is_replica and not context.is_in_sync):
         return True

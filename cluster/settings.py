@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from typing import NamedTuple, Protocol
 
 from shoal.cluster.state.client_addresses import NO_CLIENT_ADDRESS, ClientAddress
+from shoal.cluster.state.drain_records import Drain
 from shoal.cluster.state.positions import Segment, StreamPosition
 from shoal.support.lazy_dataclasses import dataclass
 
@@ -171,8 +172,12 @@ class Dataset(Protocol):
         """Whether the loaded files are older than the data of a replica that reports this offset."""
         ...
 
+    def ancestry(self) -> str:
+        """The replication IDs and offsets of the writes that this node has, as text."""
+        ...
+
     def segments(self) -> Sequence[Segment]:
-        """The ancestry: the replication IDs and offsets of this node's writes, oldest first."""
+        """The ancestry, with the oldest replication ID first."""
         ...
 
     def saved_segments(self) -> Sequence[Segment]:
@@ -187,10 +192,6 @@ class Dataset(Protocol):
         """The end of the replication stream, without the pings that this node has last added to it."""
         ...
 
-    def marked_slots(self) -> int:
-        """The slots whose keys the data files, or our last primary, have marked as stray."""
-        ...
-
-    def slots_with_keys(self, slots: int) -> int:
-        """Return those of these slots in which keys are stored."""
+    def may_discard(self, drain: Drain) -> bool:
+        """Whether the drained primary had all writes of this node, or `PrepareDiscard` has finished."""
         ...

@@ -18,7 +18,7 @@ from shoal.cluster.layout import controller, desired_states, join, readiness
 from shoal.cluster.machine_context import MachineContext
 from shoal.cluster.membership import failure_detection, forgetting, links, pings, pong_times, unsupported
 from shoal.cluster.replacement import newcomer, vacancies
-from shoal.cluster.slot_owners import handoffs
+from shoal.cluster.slot_owners import drain_gossip, handoffs
 from shoal.cluster.voters import compaction, fencing, reconfiguration
 
 CRON_MS = 100
@@ -114,6 +114,7 @@ class Ticker:
         fencing.follow_voters(context)
         compaction.advance(context)
         fencing.spread(context)
+        drain_gossip.spread(context)
         forgetting.apply_deferred(context)
         controller.reconcile(context)
         readiness.advance(context)

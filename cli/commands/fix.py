@@ -7,7 +7,7 @@ from contextlib import asynccontextmanager
 from functools import partial
 from typing import NamedTuple
 
-from shoal.cli.console.output import Json, Printer, confirm, text_of
+from shoal.cli.console.output import Json, Printer, confirm, refuse_unless_forced, text_of
 from shoal.cli.console.wording import count
 from shoal.cli.diagnosis import briefs
 from shoal.cli.diagnosis.reachability import forced_repair, may_advise
@@ -100,7 +100,7 @@ async def run_fix(
         repairs = [repair for repair in repairs if not recovered >> repair.slot & 1]
         await lost_nodes.refuse_to_drop_keys(cluster, repairs)
         _show_plan(cluster.view, repairs, mistaken, printer)
-        await _state_erased(cluster, repairs, printer)
+        await _check_strays(cluster, repairs, printer, search_multiple_owners, dry_run=dry_run, force=force)
         if with_unreachable:
             _state_given_up(repairs, printer)
         if dry_run or not (repairs or mistaken):
@@ -154,7 +154,7 @@ async def _repair_in_rounds(
             is_agreed = await _reach_agreement(cluster)
             left = await diagnose()
             is_done = not (left or failures)
-            if is_done or cluster.view.unreachable or _needs_new_consent(left, yes=yes):
+            if is_done or cluster.view.unreachable or _needs_new_consent(planned, left, yes=yes):
                 break
             await lost_nodes.refuse_to_drop_keys(cluster, left)
     finally:
@@ -227,12 +227,13 @@ async def _wait_until_stable(cluster: Cluster, printer: Printer, options: Migrat
     await lost_nodes.require_down(cluster)
 
 
-def _needs_new_consent(left: Sequence[Repair], *, yes: bool) -> bool:
+def _needs_new_consent(planned: Sequence[Repair], left: Sequence[Repair], *, yes: bool) -> bool:
     """Whether another round would go beyond the plan that was shown.
 
     Even --yes covers no further deletion: current keys that a round has failed to move look like stray ones.
     """
-    if any(repair.discards for repair in left):
+    shown = {repair.slot for repair in planned}
+    if any(repair.discards or (repair.stray_holders and repair.slot not in shown) for repair in left):
         return True
     return not yes and any(repair.needs_consent for repair in left)
 
@@ -246,10 +247,34 @@ async def _report_kept_strays(cluster: Cluster, left: Sequence[Repair], printer:
         )
 
 
-async def _state_erased(cluster: Cluster, repairs: Sequence[Repair], printer: Printer) -> None:
-    """Name the keys that a repair with --erase-stray-keys deletes."""
-    if names := await name_strays(cluster, [repair for repair in repairs if repair.discards]):
-        printer.loss(f"This repair deletes keys that may be the only copies: {names}", is_accepted=True)
+async def _check_strays(
+    cluster: Cluster,
+    repairs: Sequence[Repair],
+    printer: Printer,
+    search_multiple_owners: bool,
+    *,
+    dry_run: bool,
+    force: bool,
+) -> None:
+    """Refuse a plan that brings back stray keys, unless forced. Name those that it deletes on request."""
+    names = await name_strays(cluster, repairs)
+    if not names:
+        return
+    if any(repair.discards for repair in repairs):
+        printer.loss(
+            f"This repair deletes stray keys, which may be the only copies: {names}", is_accepted=True
+        )
+        return
+    loss = f"This repair brings back stray keys, which may be outdated or deleted by now: {names}"
+    search = " --search-multiple-owners" if search_multiple_owners else ""
+    remedy = (
+        "After an interrupted move or repair, they are the only copies. If the slots' owners have all that "
+        f"you need, delete them with `shoal fix {cluster.seed}{search} --erase-stray-keys`."
+    )
+    if dry_run and not force:  # it goes on, to report the whole plan
+        printer.error(f"{loss}. {remedy} To bring them back, add --force.")
+    else:
+        refuse_unless_forced(printer, [loss], remedy, force=force)
 
 
 async def _plan_recovery(cluster: Cluster, printer: Printer) -> lost_nodes.Recovery:

@@ -7,7 +7,7 @@ travel through the tool as DUMP payloads. Existing values are kept by default, s
 from __future__ import annotations
 
 import sys
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import AsyncExitStack
 from math import inf
 from pathlib import Path
@@ -22,8 +22,8 @@ from shoal.cli.function_libraries import load_library
 from shoal.cli.migration.key_mover import MigrateOptions
 from shoal.cli.network.addresses import Address
 from shoal.cli.network.client import CALL_TIMEOUT, Client, Credentials
-from shoal.cli.restore_plan import Contents, Part, Plan, owned_slots, plan_restore
-from shoal.cli.restore_sources import find_gaps, find_sources, unserved_beside
+from shoal.cli.restore_plan import Contents, Part, Plan, Rank, migrating_slots, owned_slots, plan_restore
+from shoal.cli.restore_sources import find_gaps, find_sources, handoffs_beside
 from shoal.cli.search_indexes import IndexCopier, databases_with_definitions, read_definitions
 from shoal.cli.settings.reading import read_libraries, reason_of
 from shoal.cli.snapshot_server import SnapshotServer, open_snapshot_server
@@ -41,6 +41,7 @@ from shoal.cli.transfer.memory_check import MemoryCheck
 from shoal.cli.transfer.sources import open_target
 from shoal.cluster.slot_sets import ALL_SLOTS, bits_of
 from shoal.cluster.slots import home_slot, key_slot
+from shoal.cluster.state.handoff_state import HANDOFFS_FIELD, WITHHELD_HANDOFFS_FIELD, parse_handoffs
 
 _SCAN_KEYS = 2000
 _CONFLICTS_NAMED = 10
@@ -74,9 +75,7 @@ async def run_restore(
             )
             losses += server.omissions
         plan = plan_restore(snapshots, contents, last_wins=options.replace)
-        _name_left_out(plan, contents, printer)
-        if plan.missing:
-            losses.append(f"This backup lacks {count(plan.missing.bit_count(), 'slot')} in mid-migration.")
+        losses += [*_unfinished_copies(plan), *_strays(plan, sizes), *_doubted(plan, contents)]
         losses += await _revived(server, plan)
         if choice := _choose(source_database, target_database):
             sizes = _only_database(choice.source, sizes, printer)
@@ -267,29 +266,61 @@ async def _check_file(
         used = dict.fromkeys(await databases_with_definitions(server.link), 0)
         used |= keys_by_database(parse_info(server.client.call("INFO", "keyspace").text))
         header = read_source_header(snapshot)
-        unserved = server.unserved | unserved_beside(snapshot)
+        withheld = parse_handoffs(header.get(WITHHELD_HANDOFFS_FIELD, b"").decode())
+        handoffs = parse_handoffs(header.get(HANDOFFS_FIELD, b"").decode()) + withheld
+        handoffs += handoffs_beside(snapshot)
         in_doubt = keys_in_doubt(header)
     except ValueError as problem:
         raise CliError(f"cannot load {snapshot}: {problem}; nothing was restored") from problem
     except CliError as problem:
         raise CliError(f"{problem}; nothing was restored", problem.details) from problem
-    if is_alone and not unserved:
-        return used, Contents(ALL_SLOTS)  # nothing depends on where its keys are
-    home_slots = {home_slot(index) for index in used if index}
-    slots = set(home_slots)
+    if is_alone and not handoffs:
+        return used, Contents(ALL_SLOTS, ())  # nothing depends on where its keys are
+    slots = {home_slot(index) for index in used if index}
     for keys in server.client.scan("COUNT", _SCAN_KEYS):
         slots.update(map(key_slot, keys))
     await server.link.select(0)
     found = await server.link.call_many([("EXISTS", key) for key in in_doubt])
     tombstones = [key for key, exists in zip(in_doubt, found, strict=True) if not exists]
-    return used, Contents(bits_of(slots) | server.unserved, unserved, tombstones, bits_of(home_slots))
+    return used, Contents(bits_of(slots), handoffs, tombstones, withheld)
 
 
-def _name_left_out(plan: Plan, contents: Mapping[Path, Contents], printer: Printer) -> None:
+def _unfinished_copies(plan: Plan) -> Iterator[str]:
+    """Name the copies of migrations that are restored, because no snapshot is known to supersede them."""
+    for part in plan.parts:
+        if part.rank >= Rank.PAUSED and (slots := part.slots & ~part.snapshot.owned):
+            amount = count(slots.bit_count(), "slot")
+            yield (
+                f"{part.snapshot.path.name} was saved during a migration of {amount}. "
+                "Their keys may be outdated or incomplete."
+            )
+
+
+def _strays(plan: Plan, sizes: Mapping[Path, Mapping[int, int]]) -> Iterator[str]:
+    """Name the snapshots from which keys are restored although another node owns their slots."""
+    # A node also marks the slots of stray keys as importing, so only the source's mark shows a migration.
+    migrating = migrating_slots(part.snapshot for part in plan.parts)
+    for part in plan.parts:
+        path = part.snapshot.path
+        # Valkey spreads every database over all shards, so a database away from its home slot is normal.
+        home_slots = bits_of(home_slot(index) for index in sizes[path] if index)
+        arriving = part.snapshot.importing & migrating
+        strays = part.slots & ~arriving & ~home_slots
+        if part.rank is Rank.SHADOWED and strays:
+            yield (
+                f"{path.name} has keys in {count(strays.bit_count(), 'slot')} that another node owns. "
+                "They may be outdated or incomplete."
+            )
+
+
+def _doubted(plan: Plan, contents: Mapping[Path, Contents]) -> Iterator[str]:
+    """Name the copies that are left out, although their node doubted that the slots' owner has the keys."""
     for path, content in contents.items():
-        if slots := content.occupied & ~plan.slots_from(path):
-            printer.line(
-                f"Leaving out {count(slots.bit_count(), 'slot')} of {path.name} that its node did not serve."
+        if left_out := content.doubted & ~plan.slots_from(path):
+            yield (
+                f"Leaving out the keys of {count(left_out.bit_count(), 'slot')} in {path.name}, "
+                "which are from an interrupted migration. They may be outdated or incomplete, but the slots' "
+                "owner may lack them. To see them, restore that file alone into an empty server."
             )
 
 

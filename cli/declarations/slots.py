@@ -176,14 +176,11 @@ class Fix(Command):
             "--erase-stray-keys",
             dest="discard_strays",
             action="store_true",
-            help="delete the keys that are outside their slot's owner, instead of moving them there",
+            help="delete keys that a former owner of their slot has kept, instead of bringing them back",
         )
         parser.add_argument("--dry-run", action="store_true", help="show the plan, change nothing")
         add_option(parser, "yes", action="store_true", help="do not ask")
-        add_force(
-            parser,
-            "succeed even though a node hides some keys, or has a kept copy of a slot that starts empty",
-        )
+        add_force(parser, "bring back stray keys, even though clients may have changed or deleted them since")
         add_transfer_options(parser)
         parser.add_argument(
             "--key-by-key", action="store_true", help="move keys even to a node whose replica is out of sync"

@@ -2,16 +2,11 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterator, Mapping
-from datetime import UTC, datetime
 
 from shoal.cli.diagnosis.finding import Finding
 from shoal.cli.observe.cluster_poll import ClusterPoll
 from shoal.cli.observe.fields import as_number
-from shoal.cli.observe.wording import slot_names
-from shoal.cluster.slot_sets import ranges_to_bits
-from shoal.cluster.slots import SLOT_COUNT
 from shoal.cluster.state.history import Kind, Tag
 
 MEMORY_SECONDS = 24 * 3600
@@ -29,32 +24,18 @@ _EVENTS = (
         "Raise its maxmemory before more slots arrive, or keep more shards.",
     ),
 )
-_COPY = "rdb_kept_copy_"
-_match_copy = re.compile(
-    r"time=(?P<time>\d{1,10}),cause=(?P<cause>[a-z-]*),slots=(?P<slots>\d{1,5}),"
-    r"ranges=(?P<ranges>(?:\d{1,5}-\d{1,5};?)*),path=(?P<path>.*)"
-).fullmatch
-_CAUSES = {
-    "stray": "another shard got them by force, or while this node was away",
-    "migration": "a crash or a failover interrupted their migration",
-    "unserved": "the file from which the node started had them, but as not served",
-    "full-sync": "a full sync replaced them with other data",
-}
 
 
 def lost_keys(poll: ClusterPoll) -> Iterator[Finding]:
-    """Warn of recent events that may have lost keys, and of kept copies."""
+    """Warn of recent events that may have lost keys, and of backups that a replica made before a sync."""
     for member, report in poll.live.items():
         for cause, kind, tag, advice in _EVENTS:
             if notes := report.recent_event_texts(kind, member.id, MEMORY_SECONDS, tag=tag):
                 summary = f"The shard of {member} may have lost keys in the last 24 hours."
                 yield Finding(cause, summary, notes[-1:], advice, [member.id], is_warning=True)
         if report.number("rdb_kept_copies"):
-            texts = (text for name, text in report.fields.items() if name.startswith(_COPY))
-            copies = list(filter(None, map(_match_copy, texts)))
             notes = report.recent_event_texts(Kind.REPLICATION, member.id, MEMORY_SECONDS)
-            evidence = [_describe_copy(copy) for copy in copies]
-            evidence += [text for text in notes if any(copy["path"] in text for copy in copies)]
+            evidence = [text for text in notes if ".kept-" in text]
             yield Finding(
                 "kept-copy",
                 f"{member} has kept keys aside that other nodes may lack.",
@@ -64,20 +45,6 @@ def lost_keys(poll: ClusterPoll) -> Iterator[Finding]:
                 [member.id],
                 is_warning=True,
             )
-
-
-def _describe_copy(copy: re.Match[str]) -> str:
-    """Say which slots a kept copy has, from when and why."""
-    saved = datetime.fromtimestamp(int(copy["time"]), UTC).strftime("%Y-%m-%d %H:%M:%S UTC")
-    when = f", from {saved}" if int(copy["time"]) else ""
-    if copy["cause"] not in _CAUSES:
-        return f"{copy['path']} is a snapshot without a list of its slots{when}"
-    ranges = [(int(first), int(last)) for first, last in re.findall(r"(\d+)-(\d+)", copy["ranges"])]
-    shown = ranges_to_bits((first, last) for first, last in ranges if first <= last < SLOT_COUNT)
-    slots = slot_names(shown)
-    if int(copy["slots"]) > shown.bit_count() > 0:  # INFO lists only the first ranges
-        slots = f"{copy['slots']} slots, beginning with slot {ranges[0][0]}"
-    return f"{copy['path']} has {slots}{when}: {_CAUSES[copy['cause']]}"
 
 
 def recent_loss(info: Mapping[str, str]) -> str:

@@ -12,8 +12,10 @@ from shoal.cli.observe.cluster_poll import ClusterPoll, Member
 from shoal.cli.observe.wording import listing, slot_names
 from shoal.cli.topology.health import find_open_slots
 from shoal.cli.topology.remedies import (
+    node_command,
     shell_command,
 )
+from shoal.cluster.slot_sets import ranges_of, ranges_to_bits
 
 _RESHARD_PAUSE_SECONDS = 10
 
@@ -93,21 +95,41 @@ def _fix_command(poll: ClusterPoll) -> str:
 
 
 def stray_keys(poll: ClusterPoll) -> Iterator[Finding]:
-    """Warn of the keys that a move has left on its target, because it was closed before its end."""
+    """Warn of the keys that a primary has kept in slots of other shards, for example from an old snapshot."""
     for member, report in poll.live.items():
         condition = report.conditions.get("stray-keys")
         if condition is None or not condition.slots or is_resharding(poll, member.id):
             continue
+        # If a slot's owner is down, or still moves keys here, these may be the only copies.
+        served = sum(owner.slots for owner in poll.owners if owner is not member and owner in poll.live)
+        for slots in open_routes(poll).values():
+            served &= ~slots
+        bounds = _enclosing_ranges(condition.slots, within=served)
+        trim = LastResort(
+            "If the owners have the data, delete the stray keys with TRIMSLOTS. This loses them for good",
+            node_command(report.node.address, "TRIMSLOTS", "RANGES", len(bounds) // 2, *bounds),
+            gives_up=(),  # no client can read these keys, and each slot's owner answers
+        )
         yield Finding(
             "stray-keys",
-            f"{member} has keys in {slot_names(condition.slots)}, which it does not own.",
-            ["No client can read them, since a move was closed before its end or DELSLOTS gave the slot up"],
-            "Move them to their owner. That also brings back those that clients have deleted since.",
+            f"{member} has stale keys in {slot_names(condition.slots)}, which it does not own.",
+            ["No client can read them, but they use memory, and block an atomic migration back to this node"],
+            "List them with CLUSTER GETKEYSINSLOT. If they are the only copies, move them to their owners "
+            f"with shoal fix {poll.topology.seed} --search-multiple-owners --force.",
             [member.id],
             condition.slots,
             is_warning=True,
-            safe_command=shell_command("fix", poll.topology.seed, "--search-multiple-owners"),
+            last_resort=trim if bounds else None,
         )
+
+
+def _enclosing_ranges(slots: int, *, within: int) -> list[int]:
+    """Return the first and the last of these slots in each range of `within`, which keeps a command short."""
+    bounds = []
+    for allowed in ranges_of(within):
+        if found := ranges_of(slots & ranges_to_bits([allowed])):
+            bounds += [found[0][0], found[-1][1]]
+    return bounds
 
 
 def open_routes(poll: ClusterPoll) -> dict[tuple[str, str], int]:

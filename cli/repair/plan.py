@@ -9,8 +9,8 @@ There are two kinds of repair:
   keys. In a tie, a node that already claims the slot wins. If that takes the slot from its only owner, it
   moves as in a reshard, because a direct claim would hide the keys that have not arrived yet.
 
-Keys outside a slot's only owner are *stray* if the owner is not migrating the slot. A node deletes those of a
-slot that it has lost, so these are left from a move that was closed too early. They are discarded on request.
+Keys outside a slot's only owner are *stray* if the owner is not migrating the slot. No client is sent to
+them, so they may be outdated. They may also be the only copies, so they are discarded only on request.
 
 A database above 0 lives whole on the owner of one slot, its home slot, and no repair moves it. So that slot
 stays with its only owner, or else goes to the node that has the database.

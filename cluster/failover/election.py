@@ -452,14 +452,16 @@ def _win(context: FailoverContext, primary: Node, epoch: int) -> None:
     context.record_own(Kind.ELECTION, f"won the election in epoch {epoch}")
     unsaved_win.prepare(context)
     epochs.set_own(context, epoch)
-    replace_primary(context, primary, has_votes=True)
+    replace_primary(context, primary, may_undo=not context.is_durable)
 
 
 def take_over(context: FailoverContext, primary: Node) -> None:
     """Replace our primary without votes, for CLUSTER FAILOVER TAKEOVER or a disaster recovery."""
     epochs.set_own(context, epochs.next_epoch(context))
     terms.begin_takeover(context)
-    replace_primary(context, primary, has_votes=False)
+    inherited_handoffs.spare_unconfirmed(context)
+    inherited_handoffs.doubt_unless_in_sync(context, primary)
+    replace_primary(context, primary)
 
 
 def _has_all_writes(context: Context) -> bool:
@@ -469,7 +471,7 @@ def _has_all_writes(context: Context) -> bool:
     return copy_status.of(context) is CopyStatus.COMPLETE
 
 
-def replace_primary(context: FailoverContext, primary: Node, *, has_votes: bool) -> None:
+def replace_primary(context: FailoverContext, primary: Node, *, may_undo: bool = False) -> None:
     """Take over the primary's slots and announce it. The caller must have set a winning config epoch.
 
     The `Promotion` lets us later take the slots that the old primary has imported without our knowledge. It
@@ -484,13 +486,12 @@ def replace_primary(context: FailoverContext, primary: Node, *, has_votes: bool)
         if node.shard_primary.owns_slots and node.shard_primary is not primary
     )
     context.promotion = Promotion(context.myself.config_epoch, primary, outsiders)
-    has_all_writes = _has_all_writes(context)
-    is_current = has_all_writes or inherited_handoffs.has_followed(context, primary, has_votes=has_votes)
-    inherited_handoffs.take_over(context, is_current=is_current)
+    inherited_handoffs.spare_unclaimed(context)
+    inherited_handoffs.inherit_doubts(context, primary)
     dropped_slots.leave_out(context, primary)
     slots = primary.slot_bits
     replica_progress.note_predecessor(context, primary)
-    may_undo = has_votes and not context.is_durable
+    has_all_writes = _has_all_writes(context)
     must_save = saved_writes.must_save_as_successor(context, primary)
     own_role.become_primary(context, has_all_writes=has_all_writes, may_undo=may_undo)
     if must_save:

@@ -54,21 +54,15 @@ def current(context: Context) -> str:
 
 
 def is_of_lost_shard(context: Context) -> bool:
-    """Whether the dataset is of a shard that has lost all its slots.
+    """Whether the dataset is of a shard that has lost all its slots, with no sign that its keys moved too.
 
-    A node that has seen the keys move with them no longer counts its dataset as that shard's.
+    One sign is a drain record. Redis and Valkey write none, so the other is that our primary, which had all
+    our keys, has joined another shard.
     """
-    return bool(context.data_shard) and not _primaries_of_data(context)
-
-
-def is_of_working_shard(context: Context) -> bool:
-    """Whether the dataset is of a shard whose primary has slots and is not failing."""
-    return bool(context.data_shard) and any(not node.is_failing for node in _primaries_of_data(context))
-
-
-def _primaries_of_data(context: Context) -> list[Node]:
-    nodes = context.view.nodes.values()
-    return [node for node in nodes if node.owns_slots and node.shard_id == context.data_shard]
+    shard_id = context.data_shard
+    if not shard_id or shard_id in context.view.drains.shard_ids or context.left_shard_with_primary:
+        return False
+    return not any(node.owns_slots and node.shard_id == shard_id for node in context.view.nodes.values())
 
 
 def advance(context: Context) -> None:

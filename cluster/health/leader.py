@@ -33,7 +33,7 @@ def leads(context: Context) -> bool:
     me = context.myself
     if not me.is_primary or me.slot_count:
         return me.is_primary
-    if not (view.importing or view.handoffs):
+    if not (view.importing or view.handoffs) or view.keeps_lost_keys:
         return False
     return not (records.has_later_election(view, me) or _has_later_record(context))
 

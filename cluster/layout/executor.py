@@ -9,7 +9,7 @@ from shoal.cluster.layout import desired_states, recovery
 from shoal.cluster.layout.context import LayoutContext
 from shoal.cluster.layout.planning.steps import Action, Step
 from shoal.cluster.membership import forgetting
-from shoal.cluster.slot_owners import own_role
+from shoal.cluster.slot_owners import handoffs, own_role
 from shoal.cluster.state.history import Kind, Note
 from shoal.cluster.state.layout_status import MAX_TEXT_LENGTH
 
@@ -20,6 +20,8 @@ MAX_BACKOFF_MS = 60_000
 def apply_with_backoff(context: LayoutContext, step: Step) -> None:
     """Apply a new step at once. Retry one that is still planned afterwards, with exponential backoff."""
     state = context.controller
+    if step.action in (Action.REPLICATE, Action.RELEASE) and not _prepare_to_leave(context):
+        return
     if step != state.last_step:
         state.last_step = step
         state.backoff_ms = MIN_BACKOFF_MS
@@ -31,12 +33,11 @@ def apply_with_backoff(context: LayoutContext, step: Step) -> None:
     _apply(context, step)
 
 
-def _may_have_last_copy(context: LayoutContext) -> bool:
-    """Whether this replica has keys of a shard that has lost all slots, and no primary that removes them."""
-    is_left_behind = context.has_shard_data and not (
-        context.myself.shard_primary.slot_count or context.primary_link_up
-    )
-    return is_left_behind and not context.dataset.is_empty()
+def _prepare_to_leave(context: LayoutContext) -> bool:
+    """Have keys saved aside that this replica has for an absent source. Returns whether it may leave now."""
+    if context.primary_link_up:
+        return True  # the source saves them
+    return all(handoffs.prepare_deletion(context, handoff) for handoff in context.view.handoffs.values())
 
 
 def _apply(context: LayoutContext, step: Step) -> None:
@@ -53,7 +54,7 @@ def _apply(context: LayoutContext, step: Step) -> None:
             own_role.become_replica(context, other)
         case Action.RELEASE:
             assert not context.myself.owns_slots, "a primary hands over before it is released"
-            own_role.leave_shard(context, keeps_keys=_may_have_last_copy(context))
+            own_role.leave_shard(context)
         case Action.HAND_OVER | Action.SPREAD:
             manual_failover.ask_to_take_over(context, other)
         case Action.FORGET:

@@ -8,9 +8,11 @@ and with an UPDATE if its claim is stale. A node without slots that all working 
 rejoin. The members add it once their ban has ended. The fencing table fences it until it has synced. Without
 that fencing table, the node fences itself, by marking its data as incomplete.
 
-A primary whose slots have all gone to other nodes still has their keys, in *orphaned slots*. If a replica has
-taken over, the node follows that successor, also before it is forgotten. Otherwise the keys are stray, and it
-stays out with its connected replicas until they are in a kept copy (see stray_keys.py).
+A primary whose slots have all gone to other shards still has their keys, in *orphaned slots* that it marks as
+importing. Those would block every change of the layout, and `shoal fix` would bring deleted keys back. If a
+replica has taken over, the node follows that successor, also before it is forgotten. If the members have a
+record of its shard's drain, it deletes the keys (see drained_shards.py). Without either proof they may be the
+only copies, so it keeps them and stays out, with its connected replicas.
 """
 
 from __future__ import annotations
@@ -21,7 +23,7 @@ from shoal.cluster.layout import desired_states
 from shoal.cluster.layout.context import LayoutContext
 from shoal.cluster.layout.desired_states import REJOIN_REQUEST, UNKNOWN_NODE
 from shoal.cluster.membership import forgetting
-from shoal.cluster.slot_owners import own_role, ownership
+from shoal.cluster.slot_owners import drain_gossip, own_role, ownership
 from shoal.cluster.slot_sets import bitmap_to_bits
 from shoal.cluster.state.health import Health
 from shoal.cluster.state.node import Link, Node
@@ -42,6 +44,7 @@ def may_rejoin(context: LayoutContext, header: Header, kind: int) -> bool:
 
 def reject(context: LayoutContext, header: Header, link: Link) -> None:
     """Tell the sender that we do not know it, and what has become of its slots."""
+    drain_gossip.send_ahead(context, None, link)
     if header.replica_of is None:
         ownership.correct_claim(context, link, header, bitmap_to_bits(header.slots))
     desired_states.send(context, header.sender, link, UNKNOWN_NODE)
@@ -106,8 +109,6 @@ def why_still_out(context: LayoutContext) -> str:
     """Explain what keeps this forgotten node from rejoining, worded to follow its ID."""
     if context.myself.slot_count:
         return "was forgotten, and stays out while it claims slots"
-    if context.view.stray_bits:
-        return "was forgotten, and stays out until its keys are in a kept copy"
     if _has_orphaned_slots(context):
         remedy = "send it FLUSHALL" if not context.is_durable else "restart it with an empty folder"
         return f"was forgotten, and stays out while it has keys. If they are outdated, {remedy}"
@@ -138,9 +139,8 @@ def _fence_self(context: LayoutContext) -> None:
 
 
 def _has_orphaned_slots(context: LayoutContext) -> bool:
-    """Whether this primary owns no slot, but has stray keys or an open import."""
-    view = context.view
-    return view.myself.is_primary and not view.myself.slot_count and bool(view.importing or view.stray_bits)
+    """Whether this primary owns no slot, but has some marked as importing."""
+    return context.myself.is_primary and not context.myself.slot_count and bool(context.view.importing)
 
 
 def _close_orphaned_slots(context: LayoutContext) -> None:
@@ -151,7 +151,7 @@ def _close_orphaned_slots(context: LayoutContext) -> None:
     if context.health is not Health.OK:
         return  # we may not have loaded their keys yet
     successor = successor_of(context.view, context.myself)
-    if context.view.importing and (successor or (context.dataset.is_empty() and is_forgotten(context))):
+    if successor is not None or (context.dataset.is_empty() and is_forgotten(context)):
         context.view.close_all_slots()
         context.persist()
     if successor is not None:

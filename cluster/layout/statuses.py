@@ -15,7 +15,7 @@ from shoal.cluster.exchange import QUESTION, retry_ms
 from shoal.cluster.failover import empty_restart
 from shoal.cluster.layout import health
 from shoal.cluster.layout.context import LayoutContext
-from shoal.cluster.slot_owners import handoffs, own_role
+from shoal.cluster.slot_owners import handoffs
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.handoff_state import PAUSED_ON_SOURCE, Stage
 from shoal.cluster.state.layout_status import MODULE_ID, NodeStatus
@@ -70,7 +70,6 @@ def own(context: LayoutContext) -> NodeStatus:
     me = context.myself
     is_moving_slots = _is_moving_slots(context)
     is_primary_with_data = me.is_primary and (me.slot_count or is_moving_slots)
-    is_spare = me.is_primary and not me.slot_count
     data_bytes, evicts_above = _sizes(context)
     return NodeStatus(
         primary=_primary_id(me),
@@ -81,7 +80,7 @@ def own(context: LayoutContext) -> NodeStatus:
         slot_count=me.slot_count,
         working_replicas=sum(node.is_working for node in me.replicas),
         has_copy=health.has_copy(context),
-        has_stray_keys=bool(context.view.stray_bits) or (is_spare and not context.dataset.is_empty()),
+        has_stray_keys=me.is_primary and not me.slot_count and not context.dataset.is_empty(),
         is_busy=is_moving_slots or context.controller.is_exporting or context.manual.active,
         may_lead=not me.nofailover,
         may_move=context.settings.allow_replica_migration,
@@ -124,13 +123,18 @@ def _sizes(context: Context) -> tuple[int, int]:
 
 
 def _is_moving_slots(context: Context) -> bool:
-    """Whether our shard has an open slot, or takes part in an atomic migration."""
+    """Whether our shard has an open slot, or takes part in an atomic migration.
+
+    A finished import that waits for its failed source does not count, or no step could forget that source.
+    Nor does a replica's copy of an export with a receipt, or no step could release it from that source.
+    """
     view = context.view
     if view.migrating or view.importing:
         return True
-    primary = context.myself.shard_primary
-    is_left_behind = not (primary.is_myself or primary.is_working or primary.slot_count)
-    if not view.handoffs or (is_left_behind and not own_role.may_finish_handoffs(context)):
+    running = [each for each in view.handoffs.values() if not handoffs.awaits_failed_source(view, each)]
+    if context.myself.is_replica:
+        running = [each for each in running if not handoffs.has_receipt(view, each)]
+    if not running:
         return False
     return not (_has_only_leftover_handoffs(context) or health.is_failed_new_shard(context))
 

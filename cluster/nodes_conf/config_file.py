@@ -32,8 +32,8 @@ from shoal.cluster.nodes_conf.config_checks import (
 )
 from shoal.cluster.slot_sets import ALL_SLOTS, CACHED_SETS, ranges_to_bits
 from shoal.cluster.slots import SLOT_COUNT
-from shoal.cluster.state.handoff_state import DELETING, Handoff, format_handoffs, parse_handoffs
-from shoal.cluster.state.markers import Persistence, SavedPosition, parse_ids, parse_position
+from shoal.cluster.state.handoff_state import Handoff, format_handoffs, parse_handoffs
+from shoal.cluster.state.markers import Persistence, SavedPosition, parse_position
 from shoal.cluster.state.names import MAX_ADDRESS_LENGTH, bus_address, is_address, safe_human_name
 from shoal.cluster.state.saved import SavedConfig, SavedNode
 
@@ -114,7 +114,7 @@ def parse_config(data: bytes, *, tls_cluster: bool = False, warn: Warn = lambda 
         *epochs,
         migrating=mine.migrating,
         importing=mine.importing,
-        handoffs=_migrate_doubted(_handoffs(data), text),
+        handoffs=_handoffs(data),
         saved_position=_saved_position(text),
         **{key: value for key, value in values.items() if value is not None},
     )
@@ -297,14 +297,6 @@ def _handoffs(data: bytes) -> tuple[Handoff, ...]:
         return parse_handoffs(match[1].translate(_FROM_NAME))
     except ValueError as problem:
         raise NodesConfError(text.count("\n", 0, match.start()) + 1, str(problem)) from None
-
-
-def _migrate_doubted(handoffs: tuple[Handoff, ...], text: str) -> tuple[Handoff, ...]:
-    """Take the peer from the handoffs that a file of 0.7 lists as possibly outdated."""
-    doubted = _variable(text, "doubtedHandoffs", parse_ids) or frozenset()
-    return tuple(
-        each.without_peer() if each.name in doubted and each.stage in DELETING else each for each in handoffs
-    )
 
 
 def _assume_epochs(lines: list[NodeLine], warn: Warn) -> tuple[int, int]:

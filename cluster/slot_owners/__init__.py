@@ -5,5 +5,5 @@
 - Atomic slot migration: handoffs, outdated_handoffs.
 - A failover after a migration that the successor has missed: dropped_slots.
 - A primary that has forgotten its slots: old_files.
-- Keys in the slots of other shards: stray_keys, inherited_handoffs.
+- A node that was away while its shard was drained: drained_shards, drain_gossip.
 """

@@ -31,14 +31,8 @@ class SlotContext(VotersContext):
         self.promotion: Promotion | None = None
         self.imported_bits: dict[Node, int] = {}
         """Slots that we imported and that their source may still claim, by source."""
-        self.empty_bits: int | None = None
-        """The slots of other shards in which this primary has no stray keys. None until it has looked."""
-        self.strays_found_ms = 0
-        """When it last found some."""
-        self.heir: Node | None = None
-        """The node that took our shard's last slots, while we have keys to remove before we follow it."""
-        self.accepted_exports: set[str] = set()
-        """The open exports whose target has claimed the slots as an import, and not by force."""
+        self.kept_bits = 0
+        """Slots that we have lost as a primary, and have marked as importing only to keep their keys."""
         self.last_headers: dict[str, Header] = {}
         """During a handoff: the header of each node's latest ping."""
         self.asked_epoch = 0

@@ -18,22 +18,24 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from shoal.cluster.bus.messages import Header, MessageFlag
-from shoal.cluster.effects import PersistConfig
+from shoal.cluster.bus.messages import Header
+from shoal.cluster.effects import PersistConfig, PrepareDiscard
 from shoal.cluster.events import (
     ClaimSlots,
     DropHandoff,
     HandoffEvent,
+    HandoffKeysKept,
     HandoffsCopied,
     SaveHandoff,
 )
 from shoal.cluster.health import cluster_state
 from shoal.cluster.membership import pings
-from shoal.cluster.slot_owners import epochs, open_slots, outdated_handoffs
+from shoal.cluster.slot_owners import drain_gossip, epochs, open_slots, outdated_handoffs
 from shoal.cluster.slot_owners.context import SlotContext
 from shoal.cluster.slot_sets import bitmap_to_bits, slots_of
 from shoal.cluster.state.context import AdminError, Context
-from shoal.cluster.state.handoff_state import FINISHED, PAUSED_ON_SOURCE, Handoff, Stage
+from shoal.cluster.state.drain_records import receipt_of
+from shoal.cluster.state.handoff_state import PAUSED_ON_SOURCE, Handoff, Stage
 from shoal.cluster.state.node import Link, Node
 from shoal.cluster.state.shards import Shard, own_shard, peer_shard
 from shoal.cluster.state.view import ClusterView
@@ -50,35 +52,31 @@ def slots_in_stages(view: ClusterView, *stages: Stage) -> int:
 
 
 def hidden_slots(view: ClusterView) -> int:
-    """The slots whose keys are stray, or here only as the copy of a migration."""
+    """The slots whose keys are here only as the copy of a migration."""
     if not view.handoffs:
-        return view.stray_bits
-    copied = slots_in_stages(view, *Stage) & ~view.myself.shard_primary.slot_bits & ~view.importing_bits
-    return copied | view.stray_bits | _cut_short(view)
-
-
-def _cut_short(view: ClusterView) -> int:
-    """The slots of imports whose end this primary has missed. Its shard may own them."""
-    slots = 0
-    for handoff in view.handoffs.values() if view.myself.is_primary else ():
-        if handoff.is_cut_short:
-            slots |= handoff.slots
-    return slots
+        return 0
+    return slots_in_stages(view, *Stage) & ~view.myself.shard_primary.slot_bits & ~view.importing_bits
 
 
 def paused_slots(view: ClusterView) -> int:
-    """The slots that may not be served, because they are about to change their owner or lose their keys."""
+    """The slots that neither side may serve, because they are about to change their owner."""
     if not view.myself.is_primary:
         return 0
     owned = view.myself.slot_bits
     leaving = slots_in_stages(view, *PAUSED_ON_SOURCE) & owned
     arriving = slots_in_stages(view, Stage.ACCEPTED) & ~owned
-    return leaving | arriving | _cut_short(view) & owned
+    return leaving | arriving
 
 
 def is_claimed(view: ClusterView, handoff: Handoff) -> bool:
     """Whether this is an import whose slots our shard has claimed."""
     return handoff.stage is Stage.ACCEPTED and not handoff.slots & ~view.myself.shard_primary.slot_bits
+
+
+def awaits_failed_source(view: ClusterView, handoff: Handoff) -> bool:
+    """Whether our shard has claimed the slots, and keeps the handoff for a source that is down."""
+    source = peer_shard(view, handoff).primary
+    return is_claimed(view, handoff) and source is not None and (source.fail or source.noaddr)
 
 
 def refuse_if_migrating(context: Context, slots: int) -> None:
@@ -97,12 +95,15 @@ def handle(context: SlotContext, event: HandoffEvent) -> None:
             _save(context, handoff)
         case DropHandoff(name):
             _drop(context, name)
-        case HandoffsCopied(handoffs):
-            accepted = context.accepted_exports & {handoff.name for handoff in handoffs}
+        case HandoffKeysKept(name):
+            context.view.doubted_handoffs -= {name}
+            context.changed()
+            _persist(context)
+        case HandoffsCopied(handoffs, doubted):
             drop_all(context)
             for handoff in handoffs:
                 _save(context, handoff)
-            context.accepted_exports = accepted
+            context.view.doubt(each for each in handoffs if each.name in doubted)
         case ClaimSlots(slots):
             epochs.set_own(context, epochs.next_epoch(context))
             context.view.assign(slots, context.myself)
@@ -127,7 +128,7 @@ def _save(context: SlotContext, handoff: Handoff) -> None:
 def _drop(context: SlotContext, name: str) -> None:
     """Delete a handoff."""
     context.view.handoffs.pop(name, None)
-    context.accepted_exports.discard(name)
+    context.view.doubted_handoffs -= {name}
     if not context.view.handoffs:
         context.last_headers.clear()
     context.changed()
@@ -188,23 +189,19 @@ def adjust_claim(context: Context, claimant: Node, config_epoch: int, contested:
 
 
 def given_to(view: ClusterView, claimant: Node) -> int:
-    """The slots whose keys `claimant` has received from this shard."""
+    """The slots whose keys `claimant` has received from this shard, or from a target that has finished."""
     slots = 0
     for handoff in view.handoffs.values():
-        if handoff.stage in PAUSED_ON_SOURCE and claimant in peer_shard(view, handoff):
+        if handoff.stage not in PAUSED_ON_SOURCE:
+            continue
+        if claimant in peer_shard(view, handoff) or has_receipt(view, handoff):
             slots |= handoff.slots
     return slots
 
 
-def handed_over(context: SlotContext) -> int:
-    """The slots of which a handoff proves that another shard has their keys."""
-    slots = 0
-    for handoff in context.view.handoffs.values():
-        if handoff.stage in FINISHED and handoff.has_peer:
-            slots |= handoff.slots
-        elif handoff.name in context.accepted_exports:
-            slots |= _claimed_by_target(context.view, handoff)
-    return slots
+def has_receipt(view: ClusterView, handoff: Handoff) -> bool:
+    """Whether this is an export that its target has finished while the source was forgotten."""
+    return handoff.is_export and handoff.name in view.drains.shard_ids
 
 
 # Progress
@@ -216,23 +213,11 @@ def receive_header(context: SlotContext, sender: Node, header: Header, link: Lin
     If the target failed right after its claim, that replica would get no votes with the old epoch.
     """
     context.last_headers[sender.id] = header
-    _note_acceptance(context, sender, header)
     if paused_slots(context.view) & ~context.myself.slot_bits:
         context.changed()  # wakes the server, whose claim may be waiting for this header
     target = sender.primary
     if target is not None and header.config_epoch < target.config_epoch and given_to(context.view, target):
         context.send_update(link, target)
-
-
-def _note_acceptance(context: SlotContext, sender: Node, header: Header) -> None:
-    """Note the exports whose keys a header shows to have arrived. Valkey has no flag that says so."""
-    if MessageFlag.IMPORTING not in header.message_flags and not sender.is_other_server:
-        return
-    for handoff in context.view.handoffs.values():
-        is_export_to_it = handoff.stage in PAUSED_ON_SOURCE and sender in peer_shard(context.view, handoff)
-        follows_grant = is_export_to_it and header.config_epoch > handoff.epoch
-        if follows_grant and not handoff.slots & ~bitmap_to_bits(header.slots):
-            context.accepted_exports.add(handoff.name)
 
 
 def has_missed_import(view: ClusterView, node: Node, slots: bytes) -> bool:
@@ -286,18 +271,28 @@ def _advance_source(context: SlotContext, handoff: Handoff) -> None:
             _save(context, handoff)
         elif _exclude_reassigned(context, handoff):
             return
-    elif handoff.name not in context.accepted_exports and _exclude_reassigned(context, handoff):
-        return  # we have returned long after the migration, and its target may be gone
-    if not _has_moved(view, handoff) or _uninformed(context, handoff):
-        return
-    if handoff.name in context.accepted_exports:
+    if _has_moved(view, handoff) and not _uninformed(context, handoff) and prepare_deletion(context, handoff):
         _save(context, replace(handoff, stage=Stage.TRIMMING))
-    else:
-        _drop(context, handoff.name)  # so that the keys are stray
+
+
+def prepare_deletion(context: Context, handoff: Handoff) -> bool:
+    """Have the keys of an export with a receipt saved aside. Returns whether they may be deleted now.
+
+    A receipt shows that the target got the keys. That may be long ago, and the target may have lost them.
+    """
+    receipt = receipt_of(handoff)
+    if not has_receipt(context.view, handoff) or context.dataset.may_discard(receipt):
+        return True
+    if not any(map(context.dataset.count_keys_in_slot, slots_of(handoff.slots))):
+        return True
+    context.emit(PrepareDiscard(receipt, handoff.slots))
+    return False
 
 
 def _claimed_by_target(view: ClusterView, handoff: Handoff) -> int:
-    """Return the slots of an export that our view gives to its target."""
+    """Return the slots of an export that our view gives to its target, or with a receipt to anyone else."""
+    if has_receipt(view, handoff):
+        return handoff.slots & view.assigned_bits & ~own_shard(view).slots
     return handoff.slots & peer_shard(view, handoff).slots
 
 
@@ -316,10 +311,8 @@ def _advance_target(context: SlotContext, handoff: Handoff) -> None:
             return
         epochs.set_own(context, epochs.next_epoch(context))
     if is_known:
-        source = peer_shard(view, handoff).primary
-        if source is not None and (source.fail or source.noaddr):
-            # It may return with an epoch that it had no time to announce.
-            open_slots.protect_import(context, handoff.slots, source)
+        if handoff.peer not in view.nodes:
+            drain_gossip.publish(context, receipt_of(handoff))
         _drop(context, handoff.name)
 
 
@@ -342,11 +335,14 @@ def _is_disputed(context: SlotContext, handoff: Handoff) -> bool:
 
 
 def _exclude_reassigned(context: SlotContext, handoff: Handoff) -> bool:
-    """Leave out the slots that a third shard has, so that their keys are stray. Returns whether it did."""
+    """Leave out the slots that an operator has forced on a third shard. Returns whether there were any.
+
+    That shard lacks their keys, so they are kept for `shoal fix`.
+    """
     view = context.view
     taken = handoff.slots & view.assigned_bits & ~own_shard(view).slots & ~peer_shard(view, handoff).slots
     if taken:
-        remove_slots(context, handoff, taken)
+        _exclude(context, handoff, taken)
     return bool(taken)
 
 
@@ -362,12 +358,19 @@ def _exclude_returned(context: SlotContext, handoff: Handoff) -> bool:
         return False
     discardable = returned & ~own_shard(context.view).slots & ~context.view.importing_bits
     if discardable == handoff.slots:
-        # An operator may have forced the slots on a source without their keys.
-        _save(context, replace(handoff.without_peer(), stage=Stage.DISCARDING))
+        context.view.doubt([handoff])  # an operator may have forced the slots on a source without their keys
+        _save(context, replace(handoff, stage=Stage.DISCARDING))
     else:
-        remove_slots(context, handoff, returned)
+        _exclude(context, handoff, returned)
         pings.send_ping(context, source)  # its next claim counts
     return True
+
+
+def _exclude(context: SlotContext, handoff: Handoff, slots: int) -> None:
+    """Remove slots from a handoff, and keep any of their keys for a repair."""
+    remove_slots(context, handoff, slots)
+    for owner in context.view.others():
+        open_slots.keep_lost_keys(context, owner, slots & owner.slot_bits)
 
 
 def _has_moved(view: ClusterView, handoff: Handoff) -> bool:
@@ -403,11 +406,12 @@ def _uninformed(context: SlotContext, handoff: Handoff) -> list[Node]:
     theirs = peer_shard(view, handoff)
     source, target = (ours, theirs) if handoff.is_export else (theirs, ours)
     moved = _claimed_by_target(view, handoff) if handoff.is_export else handoff.slots & target.slots
-    nodes = awaited_replicas(context, source) + awaited_replicas(context, target)
+    nodes = awaited_replicas(context, source)
     peer = theirs.primary
-    # A source that has failed is not awaited. It moves its keys to a kept copy when it returns.
-    if peer is not None and (handoff.is_export or not (peer.fail or peer.noaddr)):
-        nodes.append(peer)
+    if not has_receipt(view, handoff):
+        nodes += awaited_replicas(context, target)
+        if peer is not None and _is_awaited(handoff, peer):
+            nodes.append(peer)
     epoch = max(handoff.epoch + 1, view.myself.config_epoch)
 
     def is_informed(node: Node) -> bool:
@@ -420,6 +424,19 @@ def _uninformed(context: SlotContext, handoff: Handoff) -> list[Node]:
         return bitmap_to_bits(header.slots) & moved == expected
 
     return [node for node in nodes if not node.is_myself and not is_informed(node)]
+
+
+def _is_awaited(handoff: Handoff, peer: Node) -> bool:
+    """Whether a handoff stays until this primary of the other shard has reported the new owner.
+
+    A source that has failed may not have heard the claim. If the slots moved on before its return, it would
+    take that for an operator's force, and keep its outdated keys for a repair. So the target waits for it.
+    It does not wait for a failed primary whose successor has handed over the shard's last slots. For a source
+    that is forgotten, it leaves a receipt instead.
+    """
+    if handoff.is_export or not (peer.fail or peer.noaddr):
+        return True
+    return peer.id == handoff.peer or peer.owns_slots
 
 
 def ping_uninformed(context: SlotContext) -> None:

@@ -1,11 +1,13 @@
 """Open slots: keeping the MIGRATING and IMPORTING marks correct across replication and failovers.
 
 While a slot is open, its keys are split between the source (MIGRATING) and the target (IMPORTING). Clients
-find a key only through these two marks, so losing a mark makes keys unreachable. Two rules prevent that:
+find a key only through these two marks, so losing a mark makes keys unreachable. Three rules prevent that:
 
 - Marks are part of a shard's data. The primary propagates each change in order with its writes, and a full
   sync includes them. If a promoted replica saw a key move, it also has the mark.
 - A mark refers to a shard. When the node at the other end is failed over, the mark points to its successor.
+- Losing a slot never deletes keys. The slot is marked as importing from its new owner, just as at startup.
+  `shoal check` reports it and `shoal fix` moves the keys.
 
 Source: Valkey 8.0 replicates SETSLOT and has open slots follow failovers; Redis 7.0 does neither.
 """
@@ -129,9 +131,36 @@ def update_marks(context: Context, claimant: Node, won: int) -> None:
             view.mark_importing(slot, claimant if is_wanted else None)
 
 
-def has_imported_keys(context: Context) -> bool:
-    """Whether any importing slot has keys here. They may be the only copies."""
-    return any(map(context.dataset.count_keys_in_slot, context.view.importing))
+def keep_lost_keys(context: Context, owner: Node, lost: int) -> None:
+    """Mark lost slots as importing from `owner` if they still have keys here.
+
+    How it arises: a slot was reassigned before all its keys had moved, by a hasty tool or by two tools at
+    once. Or this node accepted writes during a partition while its slots were reassigned.
+    Why it matters: these keys may be the only copies, so they must not be deleted.
+
+    A replica gets the marks from its primary's replication stream.
+    """
+    if not context.myself.is_primary:
+        return
+    drop_stale_marks(context)
+    left = _with_keys(context, lost & ~context.view.importing_bits)
+    for slot in left:
+        context.view.mark_importing(slot, owner)
+    if left:
+        context.log(
+            Level.WARNING,
+            f"{len(left)} slots that belong to {owner.id} now still have keys here. They are kept, and the "
+            "slots set to importing state, so that the cluster can be fixed.",
+        )
+
+
+def holds_keys_of_others(context: Context, lost: int) -> bool:
+    """Whether any lost or importing slot has keys here. They may be the only copies."""
+    return bool(_with_keys(context, lost | context.view.importing_bits))
+
+
+def _with_keys(context: Context, slots: int) -> list[int]:
+    return [slot for slot in slots_of(slots) if context.dataset.count_keys_in_slot(slot)]
 
 
 def follow_failover(context: Context, successor: Node, predecessor: Node | None = None) -> None:
@@ -184,10 +213,10 @@ def drop_stale_marks(context: Context) -> None:
 # Competing claims at the end of a migration
 
 
-def protect_import(context: SlotContext, slots: int, source: Node | None) -> None:
-    """Record that we finished importing these slots, which `source` may still claim."""
+def protect_import(context: SlotContext, slot: int, source: Node | None) -> None:
+    """Record that we finished importing a slot, which `source` may still claim."""
     if source is not None:
-        context.imported_bits[source] = context.imported_bits.get(source, 0) | slots
+        context.imported_bits[source] = context.imported_bits.get(source, 0) | 1 << slot
 
 
 def unprotect_import(context: SlotContext, slot: int) -> None:

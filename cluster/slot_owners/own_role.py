@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from shoal.cluster.effects import BecomePrimary, Level, ResetDataset
-from shoal.cluster.events import HandoffsCopied
-from shoal.cluster.health import abandoned_copy, copy_status, data_age
+from shoal.cluster.health import abandoned_copy, data_age
 from shoal.cluster.membership import feigning, gossip, links
 from shoal.cluster.slot_owners import handoffs, open_slots
 from shoal.cluster.slot_owners.context import SlotContext
+from shoal.cluster.slot_sets import slots_of
 from shoal.cluster.state.context import Context, Election
-from shoal.cluster.state.handoff_state import PAUSED_ON_SOURCE, Stage
+from shoal.cluster.state.handoff_state import Stage
 from shoal.cluster.state.node import Node
 from shoal.cluster.state.shard_records import Tenure
 from shoal.cluster.state.shards import successor_of
@@ -30,10 +30,13 @@ def become_replica(context: SlotContext, primary: Node) -> None:
         view.unassign(me.slot_bits)
         me.migrate_to = False
         data_age.mark_outdated(context)
-    context.heir = None
+    for slot in slots_of(context.kept_bits & view.importing_bits):
+        view.mark_importing(slot, None)  # our new primary does not know these marks, and would never end them
+    context.kept_bits = 0
     view.promoted_replicas = frozenset()
     if not primary.is_in_shard_of(me):
         abandoned_copy.report(context)
+        context.left_shard_with_primary = context.is_in_sync and me.shard_primary.is_replica
         view.close_all_slots()
         handoffs.drop_all(context)
         context.has_shard_data = False
@@ -45,6 +48,7 @@ def become_replica(context: SlotContext, primary: Node) -> None:
         context.has_shard_data = False  # we restarted empty
         view.awaits_copy = True
     view.make_replica(me, primary)
+    view.doubt(view.handoffs.values())  # the new primary may have ended them
     feigning.stop(context)
     context.election = Election()
     context.tenure = Tenure()
@@ -73,28 +77,20 @@ def become_primary(context: Context, *, has_all_writes: bool = False, may_undo: 
     context.end_manual_failover()
 
 
-def leave_shard(context: SlotContext, *, keeps_keys: bool = False) -> None:
-    """Become an empty primary. The caller makes sure that a primary has no keys, and takes its slots.
-
-    With `keeps_keys`, a replica's keys are stray from now on, and so go to a kept copy.
-    """
+def leave_shard(context: SlotContext) -> None:
+    """Become an empty primary. The caller makes sure that a primary has no keys, and takes its slots."""
     me = context.myself
     view = context.view
     abandoned_copy.report(context)
-    unfinished = [
-        each.without_peer() for each in view.handoffs.values() if keeps_keys and each.may_be_partial
-    ]
-    handoffs.handle(context, HandoffsCopied(tuple(unfinished)))
+    handoffs.drop_all(context)
     if any(node.is_in_shard_of(me) for node in view.others()):
         me.shard_id = context.random_id()  # it lacks its old shard's data
-    context.heir = None
     context.data_shard = ""
     view.former_shard_ids = frozenset()
     view.promoted_replicas = frozenset()
     if me.is_replica:
         become_primary(context)
-        if not keeps_keys:
-            context.emit(ResetDataset())
+        context.emit(ResetDataset())
     context.end_manual_failover()
     context.election = Election()
     view.close_all_slots()
@@ -113,47 +109,7 @@ def follow_new_owner(context: SlotContext, primary: Node) -> None:
     become_replica(context, primary)
 
 
-def follow_heir(context: SlotContext, heir: Node) -> None:
-    """Follow the node that took our shard's last slots, once no keys have to be removed here first.
-
-    A replica leaves that to its primary, or takes over to finish a handoff. If it can do neither, it follows
-    at once, and its full sync makes the kept copy.
-    """
-    view = context.view
-    primary = context.myself.shard_primary
-    is_importing = view.importing or handoffs.slots_in_stages(view, Stage.ARRIVING, Stage.ACCEPTED)
-    if primary.slot_count or is_importing or view.nodes.get(heir.id) is not heir:
-        context.heir = None
-        return
-    if primary.is_myself:
-        must_stay = bool(view.handoffs or view.stray_bits) or not context.dataset.is_empty()
-    else:
-        must_stay = primary.is_working or may_finish_handoffs(context)
-    if not must_stay and heir.shard_primary.owns_slots:
-        follow_new_owner(context, heir.shard_primary)
-
-
-def may_finish_handoffs(context: Context) -> bool:
-    """Whether this replica has handoffs, and could be elected to finish them."""
-    return bool(context.view.handoffs) and copy_status.may_lead(
-        context, copy_status.kind_of_election(context)
-    )
-
-
-def follow_next_primary(context: SlotContext) -> None:
-    """Follow our primary to where it has gone."""
-    leader = _next_primary(context)
-    if leader is None:
-        return
-    is_exporting = handoffs.slots_in_stages(context.view, *PAUSED_ON_SOURCE)
-    has_seen_the_end = context.is_in_sync or (is_exporting and data_age.was_in_sync_lately(context))
-    has_left = context.myself.shard_primary.is_replica and not leader.is_in_shard_of(context.myself)
-    become_replica(context, leader)
-    if has_left and has_seen_the_end:
-        context.data_shard = ""  # our keys have moved with the slots, so the full sync need not keep them
-
-
-def _next_primary(context: Context) -> Node | None:
+def next_primary(context: Context) -> Node | None:
     """Return the node to follow because our primary has changed its role or its shard, if it has.
 
     A cluster has no chained replication, so a primary that became a replica passes us on to its own.
@@ -178,7 +134,7 @@ def follow_successor(context: SlotContext) -> None:
     former = context.myself.shard_primary
     may_be_replaced = former.fail or (former.is_myself and context.view.handoffs and not context.is_durable)
     has_nothing = not former.slot_count or context.view.awaits_copy
-    if may_be_replaced and has_nothing and not open_slots.has_imported_keys(context):
+    if may_be_replaced and has_nothing and not open_slots.holds_keys_of_others(context, 0):
         successor = successor_of(context.view, context.myself)
         if successor is not None:
             become_replica(context, successor)

@@ -15,6 +15,7 @@ from shoal.cluster.health import cluster_state, data_age, records
 from shoal.cluster.membership import failure_detection, gossip
 from shoal.cluster.slot_owners import (
     claim_order,
+    drained_shards,
     dropped_slots,
     epochs,
     handoffs,
@@ -22,7 +23,7 @@ from shoal.cluster.slot_owners import (
     own_role,
 )
 from shoal.cluster.slot_owners.context import SlotContext
-from shoal.cluster.slot_sets import ALL_SLOTS, bitmap_to_bits, bits_of, bits_to_bitmap, slots_of, without
+from shoal.cluster.slot_sets import ALL_SLOTS, bitmap_to_bits, bits_to_bitmap, slots_of, without
 from shoal.cluster.state.context import Context
 from shoal.cluster.state.handoff_state import PAUSED_ON_SOURCE, Stage, parse_ranges
 from shoal.cluster.state.markers import parse_number
@@ -196,7 +197,8 @@ def reassign_slots(context: SlotContext, claimant: Node, won: int) -> None:
     """Give slots to `claimant`, and change our role if our primary lost its last slot.
 
     A primary that loses its last slot was failed over or drained, so it and its replicas follow the new
-    owner. A node with keys that may exist nowhere else removes those first (see stray_keys.py).
+    owner. The exception is a node with keys in the lost or importing slots. The new owner may lack those
+    keys, and a full sync would delete them. They stay unless they are outdated (drained_shards.py).
 
     If another node of our shard has slots, we follow that node, even if a third node took the last slot. This
     happens when the source of a migration is failed over: its successor and the target share its slots, and
@@ -217,6 +219,7 @@ def reassign_slots(context: SlotContext, claimant: Node, won: int) -> None:
     needs_fsync = claimant is shard_primary or not _is_bootstrap_claim(context, won)
     if _may_fsync_release_later(context, claimant, won):
         needs_fsync = False
+    were_migrating = not lost & ~context.view.migrating_bits
     context.view.unassign(dropped_slots.left_behind(context, claimant, won))
     context.view.assign(won, claimant)
     open_slots.update_marks(context, claimant, won)
@@ -224,39 +227,43 @@ def reassign_slots(context: SlotContext, claimant: Node, won: int) -> None:
     context.changed(announce=bool(lost) and me.is_primary and not context.view.state_ok)
     context.persist(fsync=needs_fsync)
     if lost:
-        _on_slots_lost(context, claimant, lost)
+        _on_slots_lost(context, claimant, lost, were_migrating=were_migrating)
 
 
-def _on_slots_lost(context: SlotContext, claimant: Node, lost: int) -> None:
-    """Follow the new owner if our primary has lost its last slots (see `reassign_slots`)."""
+def _on_slots_lost(context: SlotContext, claimant: Node, lost: int, *, were_migrating: bool) -> None:
+    """Keep the keys of the slots that our primary has lost, or follow their owner (see `reassign_slots`)."""
     me = context.myself
     view = context.view
+    has_slots = me.shard_primary.slot_count > 0
     if claimant.is_in_shard_of(me):
         context.imported_bits.clear()  # a replaced primary must not defend its last slots
-    has_slots = me.shard_primary.slot_count > 0
     if not has_slots:
         successor = claimant if claimant.is_in_shard_of(me) else own_shard(view).owner
         if successor is not None:
-            own_role.follow_new_owner(context, successor)  # with our marks, which no partial resync repeats
+            own_role.follow_new_owner(context, successor)
             return
+    not_copied = lost & ~handoffs.given_to(view, claimant)
+    open_slots.keep_lost_keys(context, claimant, not_copied)
     if me.is_primary:
-        open_slots.drop_stale_marks(context)
+        context.kept_bits |= not_copied & view.importing_bits
     if has_slots:
+        return
+    if open_slots.holds_keys_of_others(context, not_copied):
+        drained_shards.set_keeps_lost_keys(context, keeps=True)
         return
     if handoffs.slots_in_stages(view, Stage.ARRIVING, Stage.ACCEPTED):
         return
-    if own_role.may_change_shard(context):
-        context.heir = claimant
-    if context.dataset.slots_with_keys(ALL_SLOTS & ~handoffs.handed_over(context)):
-        return
-    was_handed_off = lost & handoffs.given_to(view, claimant)
+    if any(handoffs.has_receipt(view, handoff) for handoff in view.handoffs.values()):
+        return  # a full sync would delete the keys before they are saved aside
+    was_handed_off = lost != not_copied
+    # A primary that does not serve may lack the keys only because it has restarted without them.
+    if me.is_primary and (was_handed_off or were_migrating or view.state_ok) and not view.refuses_psync:
+        drained_shards.record_own_drain(context)
     if was_handed_off and (me.is_replica or cluster_state.may_be_replaced(context, context.now_ms)):
         return
     has_only_our_slots = lost == claimant.slot_bits  # as after a failover, if shard IDs are unknown
     if own_role.may_change_shard(context) or has_only_our_slots:
         own_role.follow_new_owner(context, claimant)
-        if was_handed_off:
-            context.data_shard = ""  # our keys have moved with the slots, so the full sync need not keep them
 
 
 def _is_bootstrap_claim(context: Context, won: int) -> bool:
@@ -492,22 +499,38 @@ def _record_promotion(
 
 
 def reconcile_with_dataset(context: Context, slots: Iterable[int]) -> None:
-    """Take the unassigned slots in which a primary has loaded keys.
+    """Reconcile slot ownership with the keys loaded at startup.
 
     How it arises: the data files and nodes.conf come from different directories or different backups.
-    Why it matters: clients cannot reach keys in a slot that is unassigned.
-    The rule: we take such a slot. Keys in another shard's slot are stray (see stray_keys.py). A replica does
+    Why it matters: clients cannot reach keys in a slot that is unassigned or belongs to another node.
+    The rule: we take an unassigned slot, and mark another node's slot as importing. Its keys are then
+    reachable with ASKING, `shoal check` reports it, and an operator can move or delete them. A replica does
     nothing, because its primary decides what it holds.
 
     Source: what redis-server does after loading ("I have keys for slot").
     """
     view = context.view
+    changed = False
     if context.myself.is_replica:
         return
-    taken = bits_of(slots) & ~(view.assigned_bits | view.importing_bits | handoffs.hidden_slots(view))
-    for slot in slots_of(taken):
-        context.log(Level.WARNING, f"I have keys for unassigned slot {slot}. Taking responsibility for it.")
-    context.changed(announce=bool(taken))
-    if taken:
-        view.assign(taken, context.myself)
+    hidden = handoffs.hidden_slots(view)
+    for slot in slots:
+        owner = view.slot_owner[slot]
+        if owner is context.myself or slot in view.importing or hidden >> slot & 1:
+            continue
+        changed = True
+        if owner is None:
+            context.log(
+                Level.WARNING, f"I have keys for unassigned slot {slot}. Taking responsibility for it."
+            )
+            view.assign(1 << slot, context.myself)
+        else:
+            context.log(
+                Level.WARNING,
+                f"I have keys for slot {slot}, but the slot is assigned to another node."
+                " Setting it to importing state.",
+            )
+            view.mark_importing(slot, owner)
+    if changed:
+        context.changed(announce=True)
         context.persist(fsync=True)

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from shoal.cluster.events import SetSlot, SetSlotImporting, SetSlotMigrating, SetSlotNode, SetSlotStable
 from shoal.cluster.health import cluster_state
-from shoal.cluster.slot_owners import epochs, handoffs, open_slots, ownership, releases, stray_keys
+from shoal.cluster.slot_owners import drained_shards, epochs, handoffs, open_slots, ownership, releases
 from shoal.cluster.slot_owners.context import SlotContext
 from shoal.cluster.state.context import AdminError, Context
 from shoal.cluster.state.node import Node
@@ -27,8 +27,6 @@ def set_slot(context: SlotContext, request: SetSlot) -> None:
     if _changes_nothing(context, request):
         return
     handoffs.refuse_if_migrating(context, 1 << request.slot)
-    if _takes_slot(context, request):
-        stray_keys.refuse_slots(context, 1 << request.slot)
     if isinstance(request, SetSlotMigrating) and not request.may_replace:
         _refuse_other_target(context, request)
     context.view.releases.pop(request.slot, None)
@@ -45,26 +43,18 @@ def set_slot(context: SlotContext, request: SetSlot) -> None:
     context.persist()
 
 
-def must_wait(context: SlotContext, request: SetSlot, now_ms: int) -> bool:
-    """Whether a request must wait until stray keys are gone, or until we know that we still lead.
+def must_wait(context: Context, request: SetSlot, now_ms: int) -> bool:
+    """Whether a primary that may have been replaced must delay the end of an import.
 
-    The end of an import takes a new epoch, which would win back all the slots that a successor serves.
+    The new epoch would win back all the slots that its successor serves.
     Once the majority has timed out, the request runs, so that an operator can repair what is left.
     """
-    if stray_keys.is_worth_waiting(context, request.slot, now_ms) and _takes_slot(context, request):
-        return True
     return (
         request.slot in context.view.importing
         and cluster_state.may_be_replaced(context, now_ms)
         and not context.minority_seen_ms
         and request == SetSlotNode(request.slot, context.myself.id)
     )
-
-
-def _takes_slot(context: Context, request: SetSlot) -> bool:
-    """Whether a request would let clients reach our keys in its slot."""
-    is_for_us = isinstance(request, SetSlotNode) and request.node == context.myself.id
-    return is_for_us or isinstance(request, SetSlotImporting)
 
 
 def refuse_witness(*nodes: Node) -> None:
@@ -103,6 +93,8 @@ def _set_importing(context: SlotContext, slot: int, node_id: str) -> None:
         raise AdminError(f"I'm already the owner of hash slot {slot}")
     refuse_witness(context.myself)
     context.view.mark_importing(slot, _primary(context, node_id, f"I don't know about node {node_id}"))
+    context.kept_bits &= ~(1 << slot)
+    drained_shards.set_keeps_lost_keys(context, keeps=False)
 
 
 def _set_node(context: SlotContext, request: SetSlotNode) -> None:
@@ -122,7 +114,7 @@ def _set_node(context: SlotContext, request: SetSlotNode) -> None:
     view.assign(1 << slot, node)
     if node is me and slot in view.importing:
         source = view.importing[slot]
-        open_slots.protect_import(context, 1 << slot, source)
+        open_slots.protect_import(context, slot, source)
         view.mark_importing(slot, None)
         epochs.bump_without_consensus(context)
         # Keep the target of an earlier atomic migration from claiming the slot if it returns.

@@ -193,6 +193,8 @@ class Context:
         """Whether the dataset is this shard's. False for a new replica until its first full sync."""
         self.data_shard = ""
         """The shard whose data the dataset is, if that is known (see shard_data.py)."""
+        self.left_shard_with_primary = False
+        """Whether our last change of shards followed that of our primary, with which we were in sync."""
         self.yields_until_ms = 0
         """Until then we let the claim of our own promoted replica spread, and take no epoch to beat it."""
         self.primary_link_up = False

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable
-from dataclasses import replace
 from enum import Enum
 
 from shoal.cluster.slot_sets import ranges_of, ranges_to_bits
@@ -17,8 +16,10 @@ from shoal.support.lazy_dataclasses import dataclass
 
 HANDOFFS_FIELD = b"shoal-handoffs"
 """The auxiliary field of a snapshot that holds the handoffs."""
-NO_PEER = "0" * 40
-"""The peer of a handoff that proves nothing: it may be outdated, or comes from Redis or Valkey."""
+WITHHELD_HANDOFFS_FIELD = b"shoal-withheld-handoffs"
+"""The auxiliary field for the handoffs that a replica must not adopt. Only `shoal restore` reads it."""
+FOREIGN_PEER = "0" * 40
+"""The peer of a handoff that comes from Redis or Valkey. No node has this ID, so none is asked about it."""
 
 _match_handoff = re.compile(
     r"([0-9a-z]{40}):([a-z]+):([0-9a-z]{40}):([0-9a-z]{40}|):([0-9]{1,19})((?::[0-9]{1,5}-[0-9]{1,5})+)"
@@ -46,8 +47,6 @@ PAUSED_ON_SOURCE = (Stage.LEAVING, Stage.GIVEN)
 """The stages in which the source has its copy, but must not serve it."""
 DELETING = (Stage.TRIMMING, Stage.ARRIVING, Stage.DISCARDING)
 """The stages in which a promoted replica deletes its copy."""
-FINISHED = (Stage.TRIMMING, Stage.DISCARDING)
-"""The stages in which nothing is left to do but that."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,32 +63,11 @@ class Handoff:
     peer_shard: str
     """The peer's shard ID, which finds its successor after a failover."""
     epoch: int = 0
-    """The epoch in which the source let the target claim the slots. The claim has a greater one.
-
-    Before that, the target has the epoch in which the last value became whole, and 0 until then.
-    """
+    """The epoch in which the source let the target claim the slots. The claim has a greater one."""
 
     @property
     def is_export(self) -> bool:
         return self.stage in (*PAUSED_ON_SOURCE, Stage.TRIMMING)
-
-    @property
-    def may_be_partial(self) -> bool:
-        """Whether this is an import in which a value may lack its end."""
-        return self.stage in (Stage.ARRIVING, Stage.DISCARDING) and not self.epoch
-
-    @property
-    def has_peer(self) -> bool:
-        return self.peer != NO_PEER
-
-    @property
-    def is_cut_short(self) -> bool:
-        """Whether we have a part of an import that may have succeeded without us."""
-        return self.may_be_partial and not self.has_peer
-
-    def without_peer(self) -> Handoff:
-        """Return this handoff as one that hides its keys, but is no proof that another shard has them."""
-        return replace(self, peer=NO_PEER, peer_shard="")
 
 
 def format_handoffs(handoffs: Iterable[Handoff]) -> str:

@@ -15,6 +15,7 @@ from typing import Any, NamedTuple, TypeVar
 from shoal.cluster.settings import Layout
 from shoal.cluster.state.bootstrap_plans import NO_PROMISES, Promises, parse_promises
 from shoal.cluster.state.desired_state import DesiredState, format_layout, parse_desired_state, parse_layouts
+from shoal.cluster.state.drain_records import NO_DRAINS, Drains, parse_drains
 from shoal.cluster.state.fencing_table import EMPTY_TABLE, FencingTable, parse_fencing_table
 from shoal.cluster.state.loss_record import LossRecord, parse_loss_record
 from shoal.cluster.state.markers import (
@@ -107,8 +108,14 @@ class Variables:
     """In durable mode, the failed nodes of the shard that no longer count (see shard_nodes.py)."""
     former_shard_ids: frozenset[str] = ids("formerShards")
     """Earlier ids of our shard's data, which data files may still have (see shard_data.py)."""
+    drains: Drains = variable("drainedShards", NO_DRAINS, parse_drains)
+    """The latest shards that have given away all keys, for their nodes that were away (drained_shards.py)."""
+    keeps_lost_keys: bool = flag("keepsLostKeys")
+    """Whether our shard has lost its last slot, and we have kept its keys and got no others since."""
     promoted_replicas: frozenset[str] = ids("promotedReplicas")
     """On a primary: its replicas that have become primaries without leaving the shard (see own_role.py)."""
+    doubted_handoffs: frozenset[str] = ids("doubtedHandoffs")
+    """The names of the handoffs that may be outdated (see inherited_handoffs.py)."""
     last_loss: LossRecord | None = variable("lastLoss", None, parse_loss_record)
     """Our latest report of discarded writes. No rule reads it."""
     last_save_ms: int = variable("lastSave", 0, parse_number)

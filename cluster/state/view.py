@@ -8,7 +8,7 @@ are integers (see slot_sets.py).
 from __future__ import annotations
 
 from collections import Counter, deque
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Iterable
 from dataclasses import field
 from hashlib import sha256
 from typing import Final, NamedTuple
@@ -17,7 +17,7 @@ from shoal.cluster.bus.messages import MessageType
 from shoal.cluster.quorum import is_joint_majority, majority
 from shoal.cluster.slot_sets import FEW_SLOTS, bits_to_bitmap, ranges_of, slots_of, without
 from shoal.cluster.slots import SLOT_COUNT
-from shoal.cluster.state.handoff_state import Handoff
+from shoal.cluster.state.handoff_state import DELETING, Handoff
 from shoal.cluster.state.node import Link, Node
 from shoal.cluster.state.shard_records import ShardRecord
 from shoal.cluster.state.variables import Variables
@@ -78,12 +78,6 @@ class ClusterView(Variables):
     """The keys of `migrating`, as a bit set."""
     importing_bits: int = 0
     """The keys of `importing`, as a bit set."""
-    left_open_bits: int = 0
-    """The slots that have lost their IMPORTING mark, or were given up by DELSLOTS. Their keys stay."""
-    stray_bits: int = 0
-    """On a primary: the slots whose keys it has yet to remove for good (see stray_keys.py)."""
-    unchecked_bits: int = 0
-    """Those of them that it found when it began to lead. Their keys stay until their owner answers."""
     releases: dict[int, Release] = field(default_factory=dict)
     """The SETSLOT NODE commands that wait for their target, by slot."""
     changed_marks: set[int] = field(default_factory=set)
@@ -142,6 +136,25 @@ class ClusterView(Variables):
     def may_manage_cluster(self) -> bool:
         """Whether the cluster is self-managing, and this node can exchange the messages to take part."""
         return self.is_self_managing and not self.feigns_failure
+
+    # Handoffs
+
+    def doubt(self, handoffs: Iterable[Handoff]) -> None:
+        """Mark these handoffs as possibly outdated."""
+        self.doubted_handoffs |= {handoff.name for handoff in handoffs}
+
+    def withholds(self, handoff: Handoff) -> bool:
+        """Whether this primary keeps a handoff from its replicas, because it is doubted and deletes keys."""
+        return self.myself.is_primary and handoff.name in self.doubted_handoffs and handoff.stage in DELETING
+
+    @property
+    def withheld_handoffs(self) -> tuple[Handoff, ...]:
+        return tuple(filter(self.withholds, self.handoffs.values()))
+
+    @property
+    def replicated_handoffs(self) -> tuple[Handoff, ...]:
+        """The handoffs that go to the replicas, in the stream or in a snapshot."""
+        return tuple(handoff for handoff in self.handoffs.values() if not self.withholds(handoff))
 
     # Voters
 
@@ -294,9 +307,6 @@ class ClusterView(Variables):
 
     def mark_importing(self, slot: int, source: Node | None) -> None:
         """Mark a slot as importing from `source`. None removes the mark."""
-        is_closing = source is None and slot in self.importing
-        if is_closing and self.slot_owner[slot] is not self.myself.shard_primary:
-            self.left_open_bits |= 1 << slot
         self.importing_bits = self._mark(self.importing, self.importing_bits, slot, source)
 
     def _mark(self, marks: dict[int, Node], bits: int, slot: int, peer: Node | None) -> int:
@@ -315,10 +325,9 @@ class ClusterView(Variables):
         self.mark_importing(slot, None)
 
     def close_all_slots(self) -> None:
-        """Remove all marks, because they are those of another dataset."""
+        """Remove all marks."""
         for slot in [*self.migrating, *self.importing]:
             self.close_slot(slot)
-        self.left_open_bits = 0
 
     # Roles
 

@@ -12,7 +12,6 @@ from __future__ import annotations
 from itertools import islice
 from typing import TYPE_CHECKING
 
-from shoal.cluster.slot_sets import bits_of, ranges_of
 from shoal.cluster.slots import SLOT_COUNT, home_slot
 from shoal.node.dataset.database import Database
 from shoal.node.dataset.storage.key_sizes import SLOT_BYTES
@@ -74,19 +73,6 @@ class Keyspace(KeyspaceState):
     def moving_with(self, slots: int) -> list[Database]:
         """The databases that a migration of these slots concerns: database 0, and whole ones."""
         return [self.databases[0], *(each for each in self.whole_databases if each.filed_under(slots))]
-
-    def slots_with_keys(self, slots: int) -> int:
-        """Return those of these slots to which a stored key belongs, hidden or not."""
-        spread, *whole = self.moving_with(slots)
-        found = [slot for database in whole for slot in database.slots_in_use()]
-        slot = spread.store.next_slot(0) if slots else None  # the first slot with keys, from this one on
-        for first, last in ranges_of(slots):
-            if slot is not None and slot < first:
-                slot = spread.store.next_slot(first)
-            while slot is not None and slot <= last:
-                found.append(slot)
-                slot = spread.store.next_slot(slot + 1)
-        return bits_of(found)
 
     def delays_move(self, database: Database) -> bool:
         """Whether a module has work on the database's keys that would not move with them.

@@ -92,22 +92,12 @@ def _in_batches(name: bytes, key: bytes, argv: Iterator[bytes], per_element: int
 
 
 def _within_size(name: bytes, key: bytes, batch: Sequence[bytes], per_element: int) -> list[Command]:
-    """Return one command for the batch, or several if its elements are long.
-
-    Each but the last is full, which `partial_values.py` relies on.
-    """
-    if sum(map(len, batch)) <= BYTES_PER_COMMAND:
+    """Return one command for the batch, or several if its elements are long."""
+    if len(batch) == per_element or sum(map(len, batch)) <= BYTES_PER_COMMAND:
         return [(name, key, *batch)]
-    commands: list[Command] = []
-    start = 0
-    size = 0
-    for end in range(per_element, len(batch) + 1, per_element):
-        size += sum(map(len, batch[end - per_element : end]))
-        if size >= BYTES_PER_COMMAND or end == len(batch):
-            commands.append((name, key, *batch[start:end]))
-            start = end
-            size = 0
-    return commands
+    middle = len(batch) // per_element // 2 * per_element  # between two elements
+    halves = batch[:middle], batch[middle:]
+    return [command for half in halves for command in _within_size(name, key, half, per_element)]
 
 
 def _appends(key: bytes, value: StringValue) -> Iterator[Command]:

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import re
 
-from shoal.cluster.state.handoff_state import NO_PEER, Handoff, Stage, parse_ranges
+from shoal.cluster.state.handoff_state import FOREIGN_PEER, Handoff, Stage, parse_ranges
 from shoal.node.persistence.rdb_source import RdbSource
 
 REDIS_TASK_FIELD = b"cluster-asm-task"
@@ -27,7 +27,7 @@ def foreign_handoff(name: bytes, stage: Stage, slots: int) -> Handoff:
     """
     if not _match_name(name):
         raise ValueError("a slot migration has an invalid name")
-    return Handoff(name.decode(), stage, slots, NO_PEER, "")
+    return Handoff(name.decode(), stage, slots, FOREIGN_PEER, "")
 
 
 def parse_redis_task(text: bytes) -> Handoff | None:

@@ -7,7 +7,6 @@ from collections.abc import Iterable, Iterator, Mapping
 from shoal.node.dataset.keyspace import Keyspace
 from shoal.node.dataset.snapshot import SnapshotIterator
 from shoal.node.persistence.aof_writer import AofWriter
-from shoal.node.persistence.partial_values import WholeValues
 from shoal.node.persistence.rdb_writer import RdbWriter, lowest_version, needs_redis_8_8
 
 
@@ -26,29 +25,27 @@ class SnapshotEncoder:
         slots: Iterable[int] | None = None,
         with_functions: bool = True,
         with_keys: bool = True,
-        partial: int = 0,
         end_mark: bytes = b"",
     ) -> None:
         """Write the functions and the data of modules now, and register with the keyspace for the keys.
 
-        With `slots`, only the keys of those slots are written, and no module data but that of their whole
-        databases. In the slot set `partial`, only whole values are. `end_mark` follows the last byte.
+        With `slots`, only the keys of those slots are written, and no module data. `end_mark` follows the
+        last byte.
         """
         self._writer = writer
         self._end_mark = end_mark
         if with_functions:
             for code in keyspace.functions:
                 writer.function(code)
-        chosen = None if slots is None else frozenset(slots)
-        for data in keyspace.module_data.values() if chosen is None else ():
-            if not data.is_empty():
-                writer.module_data(data)
-        for database in keyspace.databases_with_definitions():
-            for data in database.own_data() if chosen is None or database.home_slot in chosen else ():
+        if slots is None:
+            for data in keyspace.module_data.values():
                 if not data.is_empty():
-                    writer.own_data(database.index, data)
-        self._filter = WholeValues(writer, keyspace, partial) if partial else None
-        self._iterator = SnapshotIterator(keyspace, self._filter or writer, chosen if with_keys else ())
+                    writer.module_data(data)
+            for database in keyspace.databases_with_definitions():
+                for data in database.own_data():
+                    if not data.is_empty():
+                        writer.own_data(database.index, data)
+        self._iterator = SnapshotIterator(keyspace, writer, slots if with_keys else ())
 
     @classmethod
     def rdb(
@@ -63,7 +60,6 @@ class SnapshotEncoder:
         slots: Iterable[int] | None = None,
         with_functions: bool = True,
         with_keys: bool = True,
-        partial: int = 0,
         end_mark: bytes = b"",
     ) -> SnapshotEncoder:
         """Start a snapshot in RDB format, with `auxiliary` fields such as redis-ver in its header.
@@ -87,7 +83,6 @@ class SnapshotEncoder:
             slots=slots,
             with_functions=with_functions,
             with_keys=with_keys,
-            partial=partial,
             end_mark=end_mark,
         )
 
@@ -98,7 +93,7 @@ class SnapshotEncoder:
 
     @property
     def keys_written(self) -> int:
-        return self._iterator.keys_written - (0 if self._filter is None else self._filter.left_out)
+        return self._iterator.keys_written
 
     @property
     def copied(self) -> int:

@@ -189,7 +189,7 @@ class NodeRuntime:
             systemd.report(self.server.config.supervised, systemd.LOADING)
             self._before_loading(certificates, saved)
             shared_port = await self._share_port(tls)
-            await self._load_files(saved)
+            await load_at_startup(self.server, self.log, self.append_only, saved)
             self._after_loading(sockets, certificates, saved)
             self.server.end_loading()
             for kind in sockets.kinds:
@@ -206,11 +206,6 @@ class NodeRuntime:
                     owner_clock,
                 ).run()
         return self.exit_status
-
-    async def _load_files(self, saved: SavedConfig | None) -> None:
-        self.kept_copies.find()  # those of earlier runs
-        await load_at_startup(self.server, self.log, self.append_only, saved, self.finish_turn)
-        self.kept_copies.find()  # loading may have made one
 
     async def _exit_despite_hung_disk(self) -> None:
         """End the process after `stop` if the disk hangs, because trio would wait for the blocked threads."""
@@ -415,6 +410,7 @@ class NodeRuntime:
         kept aside before a full sync.
         """
         after_clients = Trimmer()
+        self.kept_copies.find()  # those of earlier runs, which INFO counts too
         while True:
             # The simulator replaces CRON_SECONDS with its own tick, which may be the longer one.
             yield max(IDLE_CRON_SECONDS, CRON_SECONDS) if self.idle_mode.is_idle else CRON_SECONDS

@@ -13,9 +13,8 @@ from shoal.cluster.machine import ClusterMachine
 from shoal.cluster.reports import LinkBuffer
 from shoal.cluster.settings import ClusterSettings
 from shoal.cluster.slot_owners.handoffs import slots_in_stages
-from shoal.cluster.state.handoff_state import HANDOFFS_FIELD, Handoff, Stage
+from shoal.cluster.state.handoff_state import FOREIGN_PEER, Handoff, Stage
 from shoal.cluster.state.saved import SavedConfig, restore_view
-from shoal.node.persistence.unserved_slots import handoffs_of_data, partial_slots
 from shoal.node.server.cluster.cluster_mode import ClusterMode
 from shoal.node.server.cluster.layout_steps import LayoutSteps
 from shoal.node.server.cluster.loading_replicas import LoadingReplicas
@@ -32,7 +31,7 @@ from shoal.node.server.server import Server
 
 def recall_cluster(server: Server, settings: ClusterSettings, saved: SavedConfig | None) -> None:
     """Build the view with which this node will start, so that clients can ask for it while the files load."""
-    dataset = ServerDataset(server.context, server.replication, server.marks)
+    dataset = ServerDataset(server.context, server.replication)
     machine = ClusterMachine(settings, server.rng, dataset, saved, server.keyspace.steady_ms)
     server.context.saved_view = machine.view
 
@@ -45,14 +44,12 @@ def join_cluster(
     server.context.saved_view = None
     server.link_buffer = lambda link: LinkBuffer()  # until a runtime with sockets replaces it
     data_shard = server.replication.provenance.recorded_shard  # the shard ID in the data files
-    dataset = ServerDataset(server.context, server.replication, server.marks)
+    dataset = ServerDataset(server.context, server.replication)
     if saved is not None and not server.replication.is_restart_clean:
         # The loaded files are not those of the recorded stop, so they may lack writes.
         saved = replace(saved, clean_stop=None)
     if saved is not None and server.replication.loaded_imports:
         saved = _with_imports(saved, server.replication.loaded_imports, now_ms)
-    if saved is not None and saved.handoffs:
-        saved = _with_whole_values(saved, server)
     known_as = None if shown is None else shown.myself
     machine = ClusterMachine(settings, rng, dataset, saved, now_ms, data_shard, known_as)
     health = partial(health_check.check, [each for each in CONDITIONS if each.health], server)
@@ -68,7 +65,6 @@ def join_cluster(
         server.sentinel_pubsub,
         server.aof,
         server.obligations,
-        server.marks,
     )
     # The doubt log lists the keys of which an unanswered MIGRATE may have left a copy on its target.
     server.cluster.on_promotion = server.doubt_log.take_over
@@ -97,24 +93,9 @@ def _with_imports(saved: SavedConfig, imports: list[Handoff], now_ms: int) -> Sa
     slots = view.assigned_bits & ~view.myself.shard_primary.slot_bits
     slots &= ~(view.importing_bits | slots_in_stages(view, *Stage))
     if view.myself.is_primary:
-        imports = [each for each in imports if not each.has_peer]
-    added = [replace(each.without_peer(), slots=each.slots & slots) for each in imports if each.slots & slots]
+        imports = [each for each in imports if each.peer == FOREIGN_PEER]
+    added = [replace(each, slots=each.slots & slots) for each in imports if each.slots & slots]
     return replace(saved, handoffs=(*added, *saved.handoffs))
-
-
-def _with_whole_values(saved: SavedConfig, server: Server) -> SavedConfig:
-    """Note that an import's values are whole if the data files say so. They may be newer than nodes.conf."""
-    fields = server.marks.loaded
-    if server.config.appendonly and HANDOFFS_FIELD not in fields:
-        return saved  # the AOFs of other servers and of earlier releases do not say
-    cut_short = partial_slots([*handoffs_of_data(fields), *server.replication.loaded_imports])
-    handoffs = (
-        replace(each, epoch=saved.current_epoch)
-        if each.may_be_partial and not each.slots & cut_short
-        else each
-        for each in saved.handoffs
-    )
-    return replace(saved, handoffs=tuple(handoffs))
 
 
 def _apply_durable_mode(server: Server) -> None:

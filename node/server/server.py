@@ -60,7 +60,6 @@ from shoal.node.server.persistence.rdb_state import AfterFlushAll, RdbState
 from shoal.node.server.replay import Replay
 from shoal.node.server.replication import open_slot_encoding
 from shoal.node.server.replication.failover import FailoverState
-from shoal.node.server.replication.file_marks import FileMarks
 from shoal.node.server.replication.replication import Replication
 from shoal.node.server.runner import CommandRunner
 from shoal.node.server.scripting.calls import ScriptCalls
@@ -231,7 +230,6 @@ class Server:
             on_demotion=self._step_down,
             on_full_sync=self._copy_cluster_state,
         )
-        self.marks = FileMarks(context, self.propagation, self.aof)
         self.obligations = Obligations(context, self.replication, self.aof, self.import_replies.held)
         self.gates.count_good_replicas = self.replication.stream.count_good_replicas
 
@@ -537,8 +535,6 @@ class Server:
     def become_primary(self) -> None:
         """Stop replicating."""
         self.replication.become_primary()
-        if self.cluster is None:
-            self.marks.start(None)  # it serves all slots now, whatever a former primary has marked
 
     def follow_primary(self, host: str, port: int) -> None:
         """Replicate from another node."""

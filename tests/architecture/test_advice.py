@@ -92,7 +92,7 @@ TESTED_BY = {
         "test_why_advises_to_resume_a_paused_node": ["root_cause.prefer_resume"],
     },
     "cli/slots/test_hidden_keys.py": {
-        "test_the_command_that_check_advises_names_the_holder_and_changes_nothing": [
+        "test_the_command_that_check_advises_names_stray_keys_and_changes_nothing": [
             "check._hidden_key_problems"
         ]
     },

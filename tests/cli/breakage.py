@@ -2,12 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Sequence
 from random import Random
 from typing import Any
 
-from shoal.node.dataset.keyspace import Keyspace
-from shoal.node.persistence.rdb_loader import RdbLoader
 from tests.sim.nodes.client import Command
 from tests.sim.nodes.cluster import tag_of
 
@@ -72,18 +70,14 @@ class Breakage:
             if command[0] == "SET" and reply == "OK":
                 self._written.add(command[1:])
 
-    def check_repaired(self, kept_copies: Iterable[bytes]) -> None:
-        """No key is stored twice, each value can be read or is in a kept copy, and no slot is open."""
+    def check_repaired(self) -> None:
+        """Each key is stored once and can be read there, no value is lost, and no slot is open."""
         found, values = [], set()
-        for data in kept_copies:
-            keyspace = Keyspace(1)
-            RdbLoader(keyspace).feed(data)
-            values.update((key.decode(), value.decode()) for key, value in keyspace.databases[0].items())
         for run in self._primaries:
             keys, nodes = run([("KEYS", "*"), ("CLUSTER", "NODES")])
             assert "[" not in nodes, nodes
             names = [key.rpartition(":")[2] for key in keys]
             values.update(zip(names, run([("GET", key) for key in keys]) if keys else (), strict=True))
             found += [key for key in keys if not key.startswith("shoal-conflict:")]
-        assert len(found) == len(set(found)), "keys are duplicated"
+        assert sorted(found) == sorted({key for key, _ in self._written}), "keys are lost or duplicated"
         assert values == self._written, "values are lost"

@@ -23,7 +23,6 @@ from shoal.cluster.bus.messages import (
 from shoal.cluster.bus.versions import CURRENT
 from shoal.cluster.machine import ClusterMachine
 from shoal.cluster.settings import ClusterSettings
-from shoal.cluster.slot_sets import bits_of
 from shoal.cluster.state.invariants import check
 from shoal.cluster.state.positions import StreamPosition
 from shoal.cluster.state.saved import SavedConfig, SavedNode
@@ -115,11 +114,11 @@ class Stage:
     def is_behind(self, replica_id: str, offset: int) -> bool:
         return True
 
-    def marked_slots(self) -> int:
-        return 0
+    def ancestry(self) -> str:
+        return ""
 
-    def slots_with_keys(self, slots: int) -> int:
-        return slots & bits_of(slot for slot, keys in self.keys.items() if keys)
+    def may_discard(self, drain: object) -> bool:
+        return True
 
     def sizes(self) -> tuple[int, int]:
         return 0, 0

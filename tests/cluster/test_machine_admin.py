@@ -213,7 +213,7 @@ def finish_import(stage: Stage, slot: int) -> list[str]:
 
 
 def test_the_source_gets_the_claim_once_for_each_batch_of_slots_and_the_others_wait() -> None:
-    stage = Stage(B, keys={})
+    stage = Stage(B)
     stage.wait(100)
     for slot in range(3):
         stage.ask(ev.SetSlotImporting(slot, A))

@@ -19,7 +19,6 @@ from shoal.cluster import events as ev
 from shoal.cluster.bus.messages import Message
 from shoal.cluster.machine import ClusterMachine
 from shoal.cluster.settings import ClusterSettings
-from shoal.cluster.slot_sets import bits_of
 from shoal.cluster.slots import SLOT_COUNT
 from shoal.cluster.state.invariants import check
 from shoal.cluster.state.node import Node
@@ -87,11 +86,11 @@ class Host:
     def is_behind(self, replica_id: str, offset: int) -> bool:
         return True
 
-    def marked_slots(self) -> int:
-        return 0
+    def ancestry(self) -> str:
+        return ""
 
-    def slots_with_keys(self, slots: int) -> int:
-        return slots & bits_of(slot for slot, keys in self.keys.items() if keys)
+    def may_discard(self, drain: object) -> bool:
+        return True
 
     def sizes(self) -> tuple[int, int]:
         return 0, 0

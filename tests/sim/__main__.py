@@ -14,7 +14,7 @@ from dataclasses import replace
 from tests.runner.huge_pages import HUGE_PAGES
 from tests.sim.costs.meter import costs_in, report_costs
 from tests.sim.harness.bugs import MAX_SEEDS, bugs_of
-from tests.sim.harness.options import DEFAULT_SECONDS, FORCED_EPISODES, LASTING_FAULTS, STORIES
+from tests.sim.harness.options import DEFAULT_SECONDS, LASTING_FAULTS, STORIES
 from tests.sim.harness.presets import COVERAGE_REPORTS, PRESETS, VARIANTS
 from tests.sim.harness.rule_probes import SEEDS_FOR_ALL_RULES, report_rules, run_directed_schedules
 from tests.sim.harness.runs import Result, Settings, find_bug, prepare_worker, run_mixed
@@ -47,9 +47,6 @@ def parse_arguments() -> argparse.Namespace:
         parser.add_argument(name, action="store_true", help=f"in all seeds: {text}")
     parser.add_argument("--story", choices=STORIES, default="", help="tell it in all seeds that it suits")
     parser.add_argument("--lasting", choices=LASTING_FAULTS, default="", help="the fault that stays for good")
-    parser.add_argument(
-        "--forced", choices=FORCED_EPISODES, default="", help="the forced commands of all seeds"
-    )
     parser.add_argument("--preset", choices=PRESETS, default="", help="stage the faults of one subject")
     parser.add_argument("--mix", action="store_true", help="spread the seeds over all presets, as CI does")
     parser.add_argument(
@@ -133,7 +130,6 @@ def main() -> int:
         arguments.preset,
         arguments.only,
         arguments.lasting,
-        arguments.forced,
     )
     if arguments.seed is not None:
         result = settings.run(arguments.seed, keeps_trace=True)

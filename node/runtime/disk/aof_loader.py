@@ -91,7 +91,6 @@ class AofLoader:
         # Forget where the previous dataset came from, and its replication offsets. The files have their own.
         server.replication.provenance.load({})
         server.replication.positions.loaded.load({})
-        server.marks.load({})
         server.begin_loading(self._directory.size())
         recording = server.aof.is_recording
         server.aof.is_recording = False
@@ -168,8 +167,6 @@ class AofLoader:
                         self._server.context.records.load(rdb.auxiliary)
                         self._server.replication.positions.loaded.load(rdb.auxiliary)
                         self._server.replication.loaded_imports = parse_imports(rdb.auxiliary)
-                        if rdb.auxiliary.get(b"aof-base") != b"1":
-                            self._server.marks.load({})  # a replica of another server records no end of them
                         chunk = rdb.reader.surplus
                         rdb = None
                         reader = AofReader(size - len(chunk))

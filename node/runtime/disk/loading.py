@@ -10,7 +10,6 @@ shutdown.
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from contextlib import closing
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -18,7 +17,6 @@ from typing import TYPE_CHECKING
 from shoal.cluster.state.handoff_state import format_ranges
 from shoal.node.persistence.errors import NewerFormatError, RdbError
 from shoal.node.persistence.rdb_loader import RdbLoader
-from shoal.node.persistence.unserved_slots import find_unserved
 from shoal.node.resp.replies import OK, CommandError, Reply
 from shoal.node.runtime.disk import placed_snapshot
 from shoal.node.runtime.disk.aof import AppendOnlyFile
@@ -40,9 +38,7 @@ if TYPE_CHECKING:
     from shoal.cluster.state.saved import SavedConfig
 
 
-async def load_at_startup(
-    server: Server, log: Log, aof: AppendOnlyFile, saved: SavedConfig | None, finish_turn: Callable[[], None]
-) -> None:
+async def load_at_startup(server: Server, log: Log, aof: AppendOnlyFile, saved: SavedConfig | None) -> None:
     """Load the AOF if it is enabled, otherwise the snapshot. Raises LoadingFailed or RdbError."""
     system = aof.directory.disk.system
     server.rdb.mark_saved(server.keyspace)  # loaded data counts as saved
@@ -62,22 +58,16 @@ async def load_at_startup(
         loading = _load_last_snapshot(server, log, aof.directory.disk, saved)
         await _load_in_slices(loading, server, system)
         server.replication.files_loaded(stop, is_replica=is_replica)
+    # The files of Redis or Valkey may record an unfinished import of slots. With a nodes.conf,
+    # `join_cluster` deals with its keys instead.
+    for handoff in server.replication.loaded_imports if saved is None else ():
+        log.warning(
+            f"The files were saved during an import of the slots {format_ranges(handoff.slots)}."
+            " The keys of these slots are loaded, but may be incomplete or outdated."
+        )
     # Continue the records of the data's age and of its replication IDs, by which nodes compare their copies.
     server.replication.stamps.files_loaded()
     server.replication.positions.files_loaded()
-    if find_unserved(server.marks.loaded, is_aof=server.config.appendonly).slots:
-        from shoal.node.runtime.disk import unserved_keys  # it imports much of the cluster's code
-
-        await unserved_keys.remove_at_startup(server, saved, system, finish_turn)
-    server.marks.start(saved)
-    # The AOF of Redis or Valkey may record an unfinished import of slots, but need not have its end. With a
-    # nodes.conf, `join_cluster` deals with its keys instead.
-    for handoff in server.replication.loaded_imports if saved is None and server.config.appendonly else ():
-        if server.keyspace.slots_with_keys(handoff.slots):
-            log.warning(
-                f"The files were saved during an import of the slots {format_ranges(handoff.slots)}."
-                " The keys of these slots are loaded, but may be incomplete or outdated."
-            )
     system.freeze_existing_objects()  # the garbage collector never scans the loaded data
 
 
@@ -176,7 +166,6 @@ async def reload_aof(server: Server, log: Log, aof: AppendOnlyFile, waiting: Ses
     _clear(server)
     try:
         await _load_in_slices(AofLoader(server, aof.directory, log).run(), server, aof.directory.disk.system)
-        _drop_unserved(server, log, is_aof=True)
     except (LoadingFailed, OSError) as error:
         log.warning(str(error))
         reply = CommandError("ERR Error trying to load the AOF files, check server logs.")
@@ -193,7 +182,7 @@ async def reload_rdb(server: Server, log: Log, saver: RdbSaver, request: Reload,
             raise OSError("it could not be written")
         if request.flush:
             _clear(server)
-            loading = _load_and_warn(server, saver, log, is_just_saved=request.save)
+            loading = _load_and_warn(server, saver, log, adopts_pops=not request.save)
             await _load_in_slices(loading, server, saver.disk.system)
         else:
             _merge_rdb(server, saver.path, replace=request.merge)
@@ -206,41 +195,20 @@ async def reload_rdb(server: Server, log: Log, saver: RdbSaver, request: Reload,
     server.blocked.end_wait(waiting, reply)
 
 
-def _drop_unserved(server: Server, log: Log, *, is_aof: bool) -> None:
-    """After a reload: delete the keys that the file marks as not served."""
-    slots = find_unserved(server.marks.loaded, is_aof=is_aof).slots
-    if server.cluster is None:
-        server.marks.start(None)  # or our own files would mark the later keys of these slots
-    elif is_aof or server.cluster.view.myself.is_replica:
-        return  # the AOF is the node's own, and a replica keeps what its primary has
-    else:
-        server.cluster.update_gates()  # restores this node's own mark
-        view = server.cluster.view
-        for still_marked in view.stray_bits, *(each.slots for each in view.handoffs.values()):
-            slots &= ~still_marked  # the usual job decides about these
-    if slots := server.keyspace.slots_with_keys(slots):
-        from shoal.node.runtime.disk import unserved_keys
-
-        unserved_keys.drop_after_reload(server, slots)
-        log.notice(f"Leaving out the keys of slots that the file marks as not served: {format_ranges(slots)}")
-
-
 def _clear(server: Server) -> None:
     server.keyspace.flush()
     server.keyspace.functions = ()
     server.keyspace.set_module_data({})
 
 
-def _load_and_warn(server: Server, saver: RdbSaver, log: Log, *, is_just_saved: bool) -> Slices[None]:
+def _load_and_warn(server: Server, saver: RdbSaver, log: Log, *, adopts_pops: bool) -> Slices[None]:
     """Load an RDB file, and log what was left out, as at startup.
 
     With `at-least-once-pops`, the file lists the popped elements that no client has acknowledged.
-    They return to their lists, unless the file was just saved, so that its clients still run.
+    `adopts_pops` returns them to their lists. That is wrong for a file just saved, whose clients still run.
     """
     loader = yield from load_rdb(server, saver.path, keep_expired=False, disk=saver.disk)
-    server.marks.load(loader.auxiliary)
-    if not is_just_saved:
-        _drop_unserved(server, log, is_aof=False)
+    if adopts_pops:
         server.pop_log.load(loader.auxiliary)
     for text in loader.warnings:
         log.warning(text)

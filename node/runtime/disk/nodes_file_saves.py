@@ -90,8 +90,6 @@ class NodesFileSaves:
         """This node's identity as of the last durable save, or None if there has been none."""
         self._written_slots = cluster.view.myself.slot_bits
         """This node's slots as of the last save, durable or not."""
-        self._written_imports = cluster.view.importing_bits
-        """The same for the slots that it imports."""
         self._unsaved: Unsaved | None = None
         """Set while a durable save is overdue because the disk failed."""
         self._durable_version: int | None = None
@@ -154,12 +152,9 @@ class NodesFileSaves:
         """Whether a migration waits for the save, or this node's slots have changed since the last one.
 
         If the node were killed now, it would serve a released slot again while it cannot reach the new owner,
-        or leave an imported slot without an owner. Keys that have arrived in its AOF would count as stray.
+        or leave an imported slot without an owner.
         """
-        view = self.cluster.view
-        if self._needs_background_fsync or self._written_slots != view.myself.slot_bits:
-            return True
-        return self.cluster.settings.has_aof and bool(view.importing_bits & ~self._written_imports)
+        return self._needs_background_fsync or self._written_slots != self.cluster.view.myself.slot_bits
 
     def save_if_durable(self) -> None:
         """Do a pending durable save, unless one has just failed."""
@@ -215,7 +210,6 @@ class NodesFileSaves:
         interval = max(MIN_INTERVAL_SECONDS, INTERVAL_SECONDS_PER_NODE * len(self.cluster.view.nodes))
         self._not_before = self._clock() + interval
         self._written_slots = self.cluster.view.myself.slot_bits
-        self._written_imports = self.cluster.view.importing_bits
         if self.must_be_durable:
             self._durable_version = self.cluster.view_version
             self._saved = SavedIdentity.of(self.cluster.view)

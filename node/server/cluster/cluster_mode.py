@@ -21,6 +21,7 @@ from shoal.cluster.effects import (
     FollowPrimary,
     LeaveCluster,
     PauseWrites,
+    PrepareDiscard,
     ReconnectToPrimary,
     ReplicaLockedOut,
     ReplicateOpenSlots,
@@ -61,12 +62,9 @@ from shoal.cluster.events import (
 )
 from shoal.cluster.machine import ClusterMachine
 from shoal.cluster.settings import Layout
-from shoal.cluster.slot_owners.handoffs import hidden_slots, paused_slots, slots_in_stages
-from shoal.cluster.slot_owners.stray_keys import removal_of
+from shoal.cluster.slot_owners.handoffs import hidden_slots, paused_slots
 from shoal.cluster.state.context import message_type
-from shoal.cluster.state.handoff_state import Stage
 from shoal.cluster.state.view import ClusterView
-from shoal.node.persistence.unserved_slots import pending_slots
 from shoal.node.resp.replies import OK, CommandError, Encodable, Reply, Status
 from shoal.node.resp.writer import encode
 from shoal.node.server.clients.blocked_on_keys import BlockedOnKeys
@@ -90,7 +88,6 @@ from shoal.node.server.obligations import Obligations
 from shoal.node.server.persistence.aof_state import AofState
 from shoal.node.server.persistence.rdb_state import save_soon
 from shoal.node.server.replication import open_slot_encoding
-from shoal.node.server.replication.file_marks import FileMarks
 from shoal.node.server.replication.replication import Replication
 from shoal.node.server.state.arbiter import DatasetJob
 from shoal.node.server.state.context import ServerContext
@@ -122,7 +119,6 @@ class ClusterMode:
         sentinel_pubsub: PubSub,
         aof: AofState,
         obligations: Obligations,
-        marks: FileMarks,
     ) -> None:
         self._context = context
         self.machine = machine
@@ -135,7 +131,6 @@ class ClusterMode:
         self._postponed = postponed
         self._pubsub = pubsub
         self._obligations = obligations
-        self.marks = marks
         self.settings = machine.settings
         self.link_buffer_limit_exceeded = 0
         self.dropped_message_type: int | None = None
@@ -143,6 +138,9 @@ class ClusterMode:
         self.outage = Outage(context, machine.view, postponed)
         self._single_shard: SingleShard | None = None
         self._sentinel_events: list[SentinelEvents] = []
+        if context.config.cluster_single_shard:  # first, because its hook may refuse a change
+            self._start_single_shard(sentinel_pubsub)
+        self._context.config.on_change(CLUSTER_DIRECTIVES, self._settings_changed)
         self.has_stepped = False
         """Whether the machine has handled an event since the runtime last read its deadline."""
         self.view_version = 0
@@ -169,7 +167,7 @@ class ClusterMode:
         self._losses = SlotLosses()
         self.releases = SlotReleases(machine.view, blocked_on_keys.clients)
         self.hidden_slots = 0
-        """The slot set whose keys are stray, or only the copy of a migration."""
+        """The slot set whose keys are only the copy of a migration."""
         self.trial_login: TrialLogin | None = None
         """The server sets it."""
         self.take_layout_step: Callable[[ExportSlots | LeaveCluster], None] = lambda effect: None
@@ -177,13 +175,10 @@ class ClusterMode:
         self.on_durable_mode_changed: Callable[[], None] = lambda: None
         self.on_promotion: Callable[[str | None], None] = lambda predecessor: None
         """Called with the ID of the primary that this node has replaced, or None if it may lack writes."""
-        self._attach(sentinel_pubsub)
+        self._attach()
 
-    def _attach(self, sentinel_pubsub: PubSub) -> None:
+    def _attach(self) -> None:
         """Let the parts that were created earlier reach the machine, and set the flags for commands."""
-        if self._context.config.cluster_single_shard:  # first, because its hook may refuse a change
-            self._start_single_shard(sentinel_pubsub)
-        self._context.config.on_change(CLUSTER_DIRECTIVES, self._settings_changed)
         self._replication.psync_server.tell_cluster = self.step  # a PSYNC may show that a replica is ahead
         self._context.cluster = self.machine
         self.update_gates()
@@ -200,7 +195,7 @@ class ClusterMode:
     def data_loaded(self) -> None:
         """Report the slots that have keys to the machine, after the dataset is loaded at startup.
 
-        A primary then takes those that are unassigned, and removes the keys of other shards.
+        A primary then takes those that are unassigned, and marks those of other nodes as importing.
         A replica that resumes from its snapshot also takes the snapshot's open slots. Those in nodes.conf may
         be older, and the replication stream will not repeat the difference. A primary propagates it instead.
         """
@@ -242,6 +237,9 @@ class ClusterMode:
         self._wait_for_loading_replicas()
         self._context.effects += self._step(event)
         self.outage.update()
+        lacks_record = self.view.drains.shard_ids.isdisjoint((self.view.myself.shard_id, *self.view.handoffs))
+        if lacks_record and not self.view.withheld_handoffs:
+            self._replication.last_copy.end_discard()
         self._host_problems.check(self.save_error)  # records disk errors and clock jumps for CLUSTER EVENTS
         # The machine may have asked whether a primary would let this node replicate.
         if self.trial_login is not None and (result := self.trial_login.poll()):
@@ -425,6 +423,8 @@ class ClusterMode:
                 self._become_primary(has_all_writes)
             case FollowPrimary(node, host, port):
                 self._follow_primary(node, host, port)
+            case PrepareDiscard(drain, slots):
+                self._replication.last_copy.prepare_discard(drain, slots)
             case ReconnectToPrimary():
                 if (link := self._replication.primary_link) is not None and link.opened_ms is not None:
                     link.drop("reconnecting to rule out a restart of the primary")
@@ -516,28 +516,11 @@ class ClusterMode:
         gates.cluster_ok = view.state_ok
         gates.awaits_open_record = self.machine.holds_writes
         self._replication.positions.cluster_changed()  # notes at once if this primary has begun to serve
-        if view.handoffs or view.stray_bits or self.hidden_slots or gates.paused_slots:
+        if view.handoffs or self.hidden_slots or gates.paused_slots:
             self._apply_handoffs()
-        self._update_marks()
         self._served_slots.update(view, gates.paused_slots, gates.exported_slots)
         if self._single_shard is not None:
             self._single_shard.update()
-
-    def _update_marks(self) -> None:
-        """Mark the slots in the data files whose keys await a kept copy.
-
-        A replica has its primary's mark. That may be outdated, so it drops the slots that are in use again.
-        """
-        view = self.view
-        if not self.view_version:
-            return  # the machine has yet to read the marks of the loaded files
-        self.marks.update(view.importing_bits, self.hidden_slots)
-        if view.myself.is_primary and self._context.gates.is_primary:
-            hidden = self.hidden_slots & ~view.unchecked_bits
-            self.marks.mark(removal_of(view).to_keep & hidden if hidden else 0)
-        elif pending := pending_slots(self.marks.loaded):
-            arriving = view.importing_bits | slots_in_stages(view, Stage.ARRIVING, Stage.ACCEPTED)
-            self.marks.mark(pending & ~(view.myself.shard_primary.slot_bits | arriving), replicates=False)
 
     def _apply_handoffs(self) -> None:
         """Pause the slots that an atomic migration is handing over, and hide its copies from clients.

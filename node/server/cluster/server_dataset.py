@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
+from shoal.cluster.state.drain_records import Drain
 from shoal.cluster.state.positions import StreamPosition
-from shoal.node.persistence.unserved_slots import pending_slots
-from shoal.node.replication.ancestry import Segment
+from shoal.node.replication.ancestry import Segment, format_segments
 from shoal.node.server.cluster.doubt_log import tombstones
-from shoal.node.server.replication.file_marks import FileMarks
 from shoal.node.server.replication.replication import Replication
 from shoal.node.server.state.context import ServerContext
 
@@ -14,8 +13,7 @@ from shoal.node.server.state.context import ServerContext
 class ServerDataset:
     """Answers the state machine's questions about the dataset. It implements `cluster.settings.Dataset`."""
 
-    def __init__(self, context: ServerContext, replication: Replication, marks: FileMarks) -> None:
-        self._marks = marks
+    def __init__(self, context: ServerContext, replication: Replication) -> None:
         self._context = context
         self._keyspace = context.keyspace
         self._config = context.config
@@ -49,6 +47,10 @@ class ServerDataset:
         """Whether this node's dataset is older than that of a replica which reports this offset."""
         return self._replication.positions.is_behind(replica_id, offset)
 
+    def ancestry(self) -> str:
+        """Return each replication ID under which the dataset was written, with its offsets, as text."""
+        return format_segments(self._replication.positions.segments()).decode()
+
     def segments(self) -> list[Segment]:
         return self._replication.positions.segments()
 
@@ -61,8 +63,6 @@ class ServerDataset:
     def position(self) -> StreamPosition:
         return self._replication.positions.position()
 
-    def marked_slots(self) -> int:
-        return pending_slots(self._marks.loaded)
-
-    def slots_with_keys(self, slots: int) -> int:
-        return self._keyspace.slots_with_keys(slots)
+    def may_discard(self, drain: Drain) -> bool:
+        """Whether this node may delete its keys, now that its shard has given all slots and keys away."""
+        return self._replication.last_copy.may_discard(drain)

@@ -80,8 +80,6 @@ def forgotten(server: ServerParts, cluster: ClusterMode) -> str:
 def forgotten_remedy(server: ServerParts, cluster: ClusterMode) -> str:
     """Advise on a forgotten node. It returns by itself only if it has no data of its own."""
     me = cluster.view.myself
-    if cluster.view.stray_bits:
-        return "It returns once its keys are in a kept copy. If this lasts, move its files *.kept-* away."
     if not (me.slot_count or (me.is_primary and cluster.view.importing)):
         return "Wait. It returns by itself after cluster-blacklist-ttl."
     drop = _START_EMPTY if me.slot_count or server.gates.is_durable else "send it FLUSHALL"
@@ -212,11 +210,10 @@ def loading_replica(server: ServerParts, cluster: ClusterMode) -> str:
 def cannot_keep_copy(server: ServerParts) -> str:
     """Report a node that puts off a deletion or a full sync, because it cannot back up the keys."""
     last_copy = server.replication.last_copy
-    if not last_copy.failures:
-        return ""
-    if server.gates.is_primary:
+    if last_copy.blocks_discard:
         return "cannot save keys aside whose slots have moved, so it keeps them"
-    return "does not sync, because it cannot save keys aside that its primary lacks"
+    has_failed = last_copy.failures and not server.gates.is_primary
+    return "does not sync, because it cannot save keys aside that its primary lacks" if has_failed else ""
 
 
 @in_cluster
@@ -280,7 +277,8 @@ def overdue_handoff(server: ServerParts) -> str:
 
 def stray_keys(server: ServerParts) -> str:
     """Report a primary that has keys in slots of other shards, although no migration involves them."""
-    return "has keys of slots that other shards serve" if subjects.stray_slots(server) else ""
+    has_strays = next(subjects.find_stray_slots(server), None) is not None
+    return "has keys of slots that other shards serve" if has_strays else ""
 
 
 # Failover

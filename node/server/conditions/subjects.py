@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+
+from shoal.cluster.slot_sets import bits_of, ranges_of
 from shoal.node.server.conditions.condition import ServerParts
 
 
@@ -57,11 +60,29 @@ def possible_winners(server: ServerParts) -> list[str]:
 
 
 def stray_slots(server: ServerParts) -> int:
-    """Return the slots of other shards in which a closed import has left keys on this primary."""
+    """Return the slots of `find_stray_slots` as a bit mask."""
+    return bits_of(find_stray_slots(server))
+
+
+def find_stray_slots(server: ServerParts) -> Iterator[int]:
+    """Yield the slots of other shards in which this primary has keys, although no migration involves them.
+
+    A database above 0 that lives on one shard counts as the single slot that routes it.
+    """
     cluster = server.cluster
-    if cluster is None or not (cluster.view.left_open_bits and cluster.view.myself.is_primary):
-        return 0
+    if cluster is None or not cluster.view.myself.is_primary:
+        return
     view = cluster.view
-    return server.context.keyspace.slots_with_keys(
-        view.left_open_bits & view.assigned_bits & ~view.importing_bits
-    )
+    # The keys of `hidden_slots` are here as the copy of an atomic migration.
+    expected = view.myself.slot_bits | view.importing_bits | cluster.machine.hidden_slots
+    foreign = view.assigned_bits & ~expected
+    sharded, *whole_databases = server.context.keyspace.moving_with(foreign)
+    for database in whole_databases:
+        yield from database.slots_in_use()
+    slot = sharded.next_slot(0)  # the first slot with keys, from this one on
+    for first, last in ranges_of(foreign):
+        if slot is not None and slot < first:
+            slot = sharded.next_slot(first)
+        while slot is not None and slot <= last:
+            yield slot
+            slot = sharded.next_slot(slot + 1)

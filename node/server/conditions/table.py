@@ -143,7 +143,7 @@ CONDITIONS = (
         "Start its primary. Or send it CLUSTER FAILOVER FORCE, which loses any writes that it has missed."),
     Condition(
         "stray-keys", Stops.BACKGROUND, messages.stray_keys,
-        "Move them to their owners with shoal fix --search-multiple-owners.",
+        "Check that the owners of those slots have the data. Then delete these copies with TRIMSLOTS.",
         when=lambda g: not g.loading, slots=subjects.stray_slots),
 )
 # fmt: on

@@ -7,16 +7,25 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from shoal.cluster.state.handoff_state import HANDOFFS_FIELD, Handoff, Stage
+from shoal.cluster.state.handoff_state import (
+    FOREIGN_PEER,
+    HANDOFFS_FIELD,
+    WITHHELD_HANDOFFS_FIELD,
+    Handoff,
+    Stage,
+    format_handoffs,
+    parse_handoffs,
+)
 from shoal.node.dataset.keyspace import Keyspace
 from shoal.node.persistence.rdb_loader import FROM_REDIS_8_FIELD
-from shoal.node.persistence.unserved_slots import PUBLISHED_HANDOFFS_FIELD, read_handoffs
 from shoal.node.replication.history import REPLID_SIZE, ResumePoint
 from shoal.node.server.config.versions import REDIS_VERSION
 from shoal.node.server.replication import open_slot_encoding
 from shoal.node.server.replication.provenance import SHARD
 from shoal.node.server.state.context import ServerContext
 from shoal.node.server.writes.replication_stream import ReplicationStream
+
+PUBLISHED_HANDOFFS_FIELD = b"shoal-published-handoffs"
 
 
 def basic_fields(keyspace: Keyspace) -> dict[bytes, bytes]:
@@ -55,6 +64,8 @@ def snapshot_fields(context: ServerContext, stream: ReplicationStream) -> dict[b
     if context.cluster is not None and fields.get(HANDOFFS_FIELD, b"") != context.published_handoffs:
         # A paused stream has not carried the last change.
         fields[PUBLISHED_HANDOFFS_FIELD] = context.published_handoffs
+    if context.cluster is not None and (withheld := context.cluster.view.withheld_handoffs):
+        fields[WITHHELD_HANDOFFS_FIELD] = format_handoffs(withheld).encode()
     return fields
 
 
@@ -69,13 +80,17 @@ def parse_published_handoffs(fields: Mapping[bytes, bytes]) -> bytes:
 def parse_imports(fields: Mapping[bytes, bytes]) -> list[Handoff]:
     """Return the atomic imports whose keys a file has, although they had not become this shard's.
 
-    A node may start from the files of a Redis or Valkey replica, which stores its primary's snapshot as is.
+    Withheld handoffs are left out, because a replica must not adopt them. A node may start from the files of
+    a Redis or Valkey replica, which stores its primary's snapshot as it is.
     """
-    handoffs = read_handoffs(fields.get(HANDOFFS_FIELD, b""))
+    try:
+        handoffs = parse_handoffs(fields.get(HANDOFFS_FIELD, b"").decode("latin-1"))
+    except ValueError:  # those of a later release
+        return []
     return [
         each
         for each in handoffs
-        if each.stage is Stage.ARRIVING or (each.stage is Stage.DISCARDING and each.has_peer)
+        if each.stage is Stage.ARRIVING or (each.stage is Stage.DISCARDING and each.peer != FOREIGN_PEER)
     ]
 
 

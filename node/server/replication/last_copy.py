@@ -12,47 +12,41 @@ The rule:
   has all our writes, and so has deleted those keys (see lost_writes.py).
 - Other data is no sign of a loss if this node was told to follow another primary. And Redis and Valkey
   send no initial ID. In both cases, we save only if over half of our keys would go.
-- But if our former shard has lost all its slots, and we have not seen the keys move, any other data counts.
-  And if it works, none does.
+- But if our former shard has lost its slots without a drain, as in a forced repair, any other data counts.
+  Redis and Valkey record no drains, so a replica that has missed one of theirs saves a copy too.
 - Related data are saved if the shard has gone back to files that lack some of them (see stamps.py).
 - So are placed data, from a snapshot that an operator has put into this node's folder, unless the primary's
   are the same. They become the shard's once this node serves them (see placed_snapshot.py in the runtime).
 - If the file cannot be written, the replica keeps its data, drops the link and tries again.
 - Any other dataset is saved if its files have writes that the primary lacks, as after an ordinary failover.
   Redis deletes those. They are not worth a shard without a replica, so the sync goes on if that save fails.
+- A node whose shard was drained in its absence also saves its keys before it deletes them, unless the
+  drained primary had all its writes (see `shoal.cluster.slot_owners.drained_shards`).
+- So does the source of a migration that has ended without it, for the keys of those slots. Its record is a
+  handoff receipt (see `shoal.cluster.slot_owners.handoffs`). A node whose handoff may be outdated
+  does the same (see `shoal.cluster.slot_owners.inherited_handoffs`).
 Why it ends: an operator makes room, or sets `replica-kept-copies` to 0.
 
-The keys of single slots are saved in the same way (see `cluster/migration/key_remover.py`).
-A dataset's *timeline* has the time of its last writes.
+A shard is *drained* once its primary has given away all its slots and keys. A `Drain` is the cluster's record
+of that. A dataset's *timeline* has the time of its last writes.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Generator, Mapping, Sequence
-from functools import partial
-from typing import NamedTuple
+from collections.abc import Mapping
 
-from shoal.node.persistence.unserved_slots import Keeping, partial_slots, read_handoffs
-from shoal.node.replication.ancestry import Segment
+from shoal.cluster.state.drain_records import Drain
+from shoal.node.replication.ancestry import parse_segments
 from shoal.node.replication.history import History
 from shoal.node.replication.timeline import parse_timeline
 from shoal.node.server.replication.lost_writes import LostWrites, Snapshot
+from shoal.node.server.replication.positions import ANCESTRY
 from shoal.node.server.replication.provenance import INITIAL_REPLID, SHARD, parse_id
 from shoal.node.server.state.arbiter import DatasetJob
 from shoal.node.server.state.context import ServerContext
 from shoal.node.server.state.effects import KeepDataset, Need
 
-POLL_MS = 100
-
-
-class KeptFile(NamedTuple):
-    """A kept copy, as its header describes it. One that the node has only renamed has just a time."""
-
-    path: str
-    unix_seconds: int
-    cause: Keeping | None
-    slots: int
-    ancestry: Sequence[Segment] = ()
+DISCARD_RETRY_MS = 10_000
 
 
 class LastCopy:
@@ -64,22 +58,31 @@ class LastCopy:
         self._lost_writes = lost_writes
         self.is_redirected = False
         """Whether REPLICAOF has named a primary with which this node has not synced yet."""
-        self.files: list[KeptFile] = []
-        """The copies in this node's folder. The runtime updates them."""
+        self.files: list[str] = []
+        """The paths of the copies. The runtime updates them."""
         self.has_placed_data = False
         """Whether the dataset is from a placed snapshot, and this node has neither served it nor synced."""
         self.unreported_copy = ""
         """The path to which a placed snapshot was moved at startup, until the history has that."""
         self.failures = 0
         """The number of consecutive attempts that have failed."""
-        self._on_finished: Callable[[bool], None] | None = None
-        """Takes the result of the running save."""
+        self._saving: tuple[str, int] | None = None
+        """What the running save is for, in the form of `_saved`."""
         self._saved: tuple[str, int] | None = None
-        """The replication ID and offset of the last copy for a full sync."""
+        """The replication ID and offset of the last copy. For a `Drain`, its first two fields instead."""
+        self._discard_retry_ms: int | None = None
+        """While a discard is being prepared: the earliest time for the next attempt to save."""
+        self._prepared: set[Drain] = set()
+        """The records for which `prepare_discard` has finished."""
 
     @property
     def is_saving(self) -> bool:
-        return self._on_finished is not None
+        return self._saving is not None
+
+    @property
+    def blocks_discard(self) -> bool:
+        """Whether outdated keys stay, because `prepare_discard` could not save them."""
+        return self._discard_retry_ms is not None and self.failures > 0
 
     @property
     def _is_cache(self) -> bool:
@@ -103,7 +106,7 @@ class LastCopy:
         auxiliary = snapshot.auxiliary
         is_ordinary_move = self._expects_other_data(auxiliary) and not self._is_of_lost_shard
         need = Need.OPTIONAL if self._is_cache or is_ordinary_move else Need.REQUIRED
-        if self.has_placed_data and not self._lost_writes.has_same_writes(snapshot.segments):
+        if self.has_placed_data and not self._lost_writes.has_same_writes(snapshot):
             relation = "other than"
         elif self._is_unrelated(snapshot, keys):
             relation = "unrelated to"
@@ -114,42 +117,10 @@ class LastCopy:
             need = Need.BEST_EFFORT
         else:
             return False
-        if self._has_copy():
-            self._saved = position
-            return False
-        if not self.is_saving:
-            request = KeepDataset(need, Keeping.FULL_SYNC, partial=self._partial_slots(), relation=relation)
-            self._begin(request, partial(self._note_saved, position))
+        if self._saving is None:
+            self._saving = position
+            context.effects.append(KeepDataset(need, relation))
         return True
-
-    def _has_copy(self) -> bool:
-        """Whether this node has saved the same dataset aside before a restart."""
-        ancestries = (file.ancestry for file in self.files if file.cause is Keeping.FULL_SYNC)
-        return not self.is_saving and any(map(self._lost_writes.has_same_writes, ancestries))
-
-    def _partial_slots(self) -> int:
-        """Return the slots in which an unfinished import may have left a part of a value."""
-        cluster = self._context.cluster
-        handoffs = () if cluster is None else cluster.view.handoffs.values()
-        published = read_handoffs(self._context.published_handoffs)  # a change of shards drops the others
-        return partial_slots([*handoffs, *published])
-
-    def _note_saved(self, position: tuple[str, int], may_go_on: bool) -> None:
-        self._saved = position if may_go_on else None
-
-    def keep(self, request: KeepDataset) -> Generator[int, None, bool]:
-        """Save some slots, after any running save. Yields delays, and returns whether the keys may go."""
-        while self.is_saving:
-            yield POLL_MS
-        results: list[bool] = []
-        self._begin(request, results.append)
-        while not results:
-            yield POLL_MS
-        return results[0]
-
-    def _begin(self, request: KeepDataset, on_finished: Callable[[bool], None]) -> None:
-        self._on_finished = on_finished
-        self._context.effects.append(request)
 
     def accept_placed_data(self) -> None:
         """Treat the dataset as this node's own from now on. A save replaces the placed file."""
@@ -170,7 +141,7 @@ class LastCopy:
         """Whether the snapshot, which has `keys` keys, is of another dataset, so that ours would be lost.
 
         If other data is expected, or the snapshot has no initial ID, it must have under half as many keys,
-        unless our former shard is lost. A former shard that works needs no copy at all.
+        unless our former shard is lost.
         """
         auxiliary = snapshot.auxiliary
         history = self._history
@@ -181,10 +152,7 @@ class LastCopy:
             return False
         if self._is_of_lost_shard:
             return True
-        if not self._expects_other_data(auxiliary):
-            return bool(initial_replid) or 2 * keys < own_keys
-        cluster = self._context.cluster
-        return 2 * keys < own_keys and not (cluster is not None and cluster.has_data_of_working_shard)
+        return bool(initial_replid and not self._expects_other_data(auxiliary)) or 2 * keys < own_keys
 
     def _expects_other_data(self, auxiliary: Mapping[bytes, bytes]) -> bool:
         """Whether this node was told to follow another dataset, by REPLICAOF or by a move to another shard.
@@ -198,11 +166,65 @@ class LastCopy:
             return self.is_redirected
         return self.is_redirected or cluster.has_data_of_another_shard
 
+    def may_discard(self, drain: Drain) -> bool:
+        """Whether the keys that a record shows to be outdated may be deleted.
+
+        They may if the drained primary had all our writes, or if `prepare_discard` has finished.
+        """
+        if drain in self._prepared:
+            return True
+        ancestry = drain.ancestry.encode()
+        segments = parse_segments(ancestry)
+        if not segments or self.has_placed_data:
+            return False
+        drained = Snapshot(segments[-1].replid, segments[-1].end, {ANCESTRY: ancestry})
+        return self._lost_writes.has_all_writes(drained)
+
+    def prepare_discard(self, drain: Drain, slots: int | None, *, is_required: bool = False) -> None:
+        """Take the next step before outdated keys go: save them, or then report them.
+
+        With `slots`, the record is a handoff receipt, and concerns only the keys of those slots. With
+        `is_required`, even a cache keeps its keys if there is no place for the file.
+        """
+        context = self._context
+        if self.is_saving or drain in self._prepared:
+            return
+        cause = drain.shard_id, drain.config_epoch  # not the offset, which expiries still advance
+        now_ms = context.keyspace.steady_ms
+        if cause == self._saved or not context.config.replica_kept_copies:
+            if slots is None:
+                self._release_dataset(is_saved=cause == self._saved)
+            else:
+                self._lost_writes.report_receipt(slots)
+                self._saved = None
+            self._prepared.add(drain)
+            self.end_discard()
+        elif self._discard_retry_ms is None or now_ms >= self._discard_retry_ms:
+            if self._discard_retry_ms is None:
+                self.failures = 0  # those of an earlier full sync
+            self._discard_retry_ms = now_ms + DISCARD_RETRY_MS
+            self._saving = cause
+            need = Need.OPTIONAL if self._is_cache and not is_required else Need.REQUIRED
+            context.effects.append(KeepDataset(need, relation=None, slots=slots))
+
+    def _release_dataset(self, *, is_saved: bool) -> None:
+        """Report that all keys of a drained shard go."""
+        self._lost_writes.report_drain()
+        self.has_placed_data = False
+        self.failures = 0
+        if is_saved:  # a full sync that follows needs no second copy
+            self._saved = self._history.replid, self._history.offset
+
+    def end_discard(self) -> None:
+        """Forget the attempts of `prepare_discard`, because it has finished or its record is gone."""
+        if self._discard_retry_ms is not None and not self.is_saving:
+            self._discard_retry_ms = None
+            self.failures = 0
+
     def finish(self, *, may_go_on: bool) -> None:
         """Record the result of `KeepDataset`. `may_go_on` says whether the dataset may be replaced now."""
-        assert self._on_finished is not None
-        self._on_finished(may_go_on)
-        self._on_finished = None
+        self._saved = self._saving if may_go_on else None
+        self._saving = None
         self.failures = 0 if may_go_on else self.failures + 1
 
     def synced(self) -> None:

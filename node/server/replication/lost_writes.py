@@ -10,6 +10,8 @@ The rule:
 - Two cases get a notice and no alarm: a node that was meant to get other data, and one that cannot tell.
   Other servers send no ancestry.
 - In durable mode, only confirmed writes count. Any crash may leave others behind, which no client has seen.
+- A node whose shard was drained in its absence deletes its keys without a full sync. It reports their number
+  unless the drained primary had all its writes.
 
 The fork of two ancestries is given here as the newest segment that they share: its index in ours, and their
 version of it. `positions.py` explains segments.
@@ -18,7 +20,7 @@ Reports also go into the cluster's history, a list of recent events. `History` i
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from typing import NamedTuple
 
 from shoal.cluster.effects import Level
@@ -86,10 +88,10 @@ class LostWrites:
         loss = self._compare(saved, snapshot, *fork)
         return loss is not None and loss.is_certain
 
-    def has_same_writes(self, ancestry: Sequence[Segment]) -> bool:
-        """Whether this ancestry and ours end with the same write."""
+    def has_same_writes(self, snapshot: Snapshot) -> bool:
+        """Whether both ancestries end with the same write."""
         ours = _last_write(self._positions.segments())
-        return ours is not None and ours == _last_write(ancestry)
+        return ours is not None and ours == _last_write(snapshot.segments)
 
     def report(self, snapshot: Snapshot, *, expects_other_data: bool) -> None:
         """Report the writes that this node has and the snapshot lacks. Call this before loading it.
@@ -109,6 +111,16 @@ class LostWrites:
         if loss is None or (is_durable and self._history.timeline.confirmed <= fork[1].marker):
             return
         self._warn(loss)
+
+    def report_drain(self) -> None:
+        """Say how many keys go because the shard was drained. Which of them are lost is unknown."""
+        keys = len(self._context.keyspace)
+        reason = "its shard was drained in its absence, by a primary that may have lacked some of its writes"
+        self._publish(f"discards all its keys ({keys}), because {reason}", Tag.MAY_DISCARD)
+
+    def report_receipt(self, slots: int) -> None:
+        """Give notice that the keys of these slots go, because their migration has ended without us."""
+        self._notify(f"deletes its keys of {slots.bit_count()} slots, which a migration has left behind")
 
     def report_abandoned_copy(self, *, was_primary: bool) -> None:
         """Say how many keys this replica has as it leaves a shard that may lack some of its writes."""
@@ -198,7 +210,7 @@ class LostWrites:
         context.record(Kind.ROLE, text, tags=(tag,))
 
 
-def _last_write(segments: Sequence[Segment]) -> tuple[str, int] | None:
+def _last_write(segments: list[Segment]) -> tuple[str, int] | None:
     """Return the replication ID and the offset of an ancestry's last write, if those are known."""
     written = [segment for segment in segments if segment.has_writes]
     if not written or written[-1].tail:

@@ -282,9 +282,14 @@ class Positions:
 
     @property
     def _is_serving(self) -> bool:
-        """Whether this is a primary of a working cluster, whose changes may thus be clients' writes."""
+        """Whether this is a primary of a working cluster, whose changes may thus be clients' writes.
+
+        It is not if it only keeps the keys of a shard that has lost its last slot.
+        """
         cluster = self._context.cluster
-        return cluster is not None and cluster.view.state_ok and cluster.view.myself.is_primary
+        if cluster is None:
+            return False
+        return cluster.view.state_ok and cluster.view.myself.is_primary and not cluster.view.keeps_lost_keys
 
     @property
     def _marker(self) -> tuple[int, ...]:

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING
 
 from shoal.cluster.effects import Level
 from shoal.cluster.events import ReplicationProgress
-from shoal.cluster.state.handoff_state import HANDOFFS_FIELD, Handoff
+from shoal.cluster.state.handoff_state import FOREIGN_PEER, HANDOFFS_FIELD, Handoff
 from shoal.node.replication.history import ResumePoint
 from shoal.node.replication.psync_client import LinkState
 from shoal.node.replication.timeline import Timeline
@@ -276,9 +276,9 @@ class Replication:
 
     def _load_imports(self, argument: bytes) -> None:
         """Take the handoffs from a record of the AOF. Other servers' imports have their own commands."""
-        foreign = [each for each in self.loaded_imports if not each.has_peer]
+        foreign = [each for each in self.loaded_imports if each.peer == FOREIGN_PEER]
         recorded = parse_imports({HANDOFFS_FIELD: argument.partition(b"=")[2]})
-        self.loaded_imports = foreign + [each for each in recorded if each.has_peer]
+        self.loaded_imports = foreign + [each for each in recorded if each.peer != FOREIGN_PEER]
 
     def files_loaded(self, stop: CleanStop | None, *, is_replica: bool) -> None:
         """At startup: continue at the offset of a clean stop, if the loaded files match its record.

@@ -18,7 +18,6 @@ from shoal.support.lazy_dataclasses import dataclass
 
 if TYPE_CHECKING:
     from shoal.cluster.state.node import Node
-    from shoal.node.persistence.unserved_slots import Keeping
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,19 +67,16 @@ class Need(Enum):
 
 @dataclass(frozen=True, slots=True)
 class KeepDataset:
-    """Write a kept copy, then call `Replication.end_keeping`. See `last_copy.py`.
+    """Save the dataset to a new file, then call `Replication.end_keeping`. See `last_copy.py`.
 
-    This node is about to delete these keys, and may have their last copy.
+    This node is about to delete its keys, and may have their last copy.
     """
 
     need: Need
-    cause: Keeping
+    relation: str | None = "unrelated to"
+    """What the primary's data is, compared with ours. None if the cause is not a full sync."""
     slots: int | None = None
-    """The slots whose keys are saved. With None, the whole dataset is."""
-    partial: int = 0
-    """The slots in which a value may lack its end. Such values are left out."""
-    relation: str = ""
-    """For a full sync: what the primary's data is, compared with ours."""
+    """The slots to save, if the cause is a slot migration. Otherwise all keys are saved."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -26,8 +26,6 @@ class Record(IntEnum):
     """The changes of the stamps, which are saved with the provenance (`replication/stamps.py`)."""
     HANDOFFS = auto()
     """The stages of atomic slot migrations (`cluster/migration/journal.py`)."""
-    MARKS = auto()
-    """The slots whose keys await a kept copy. Only files have it (`replication/file_marks.py`)."""
 
 
 class RecordHandler(NamedTuple):

@@ -20,6 +20,7 @@ from shoal.cli.transfer.key_restorer import KeyRestorer
 from shoal.cluster.slots import key_slot
 from shoal.cluster.state.handoff_state import (
     HANDOFFS_FIELD,
+    WITHHELD_HANDOFFS_FIELD,
     Handoff,
     Stage,
     format_handoffs,
@@ -27,13 +28,11 @@ from shoal.cluster.state.handoff_state import (
 from shoal.node.persistence import doubt_format
 from shoal.node.persistence.module_encoding import encode_saved
 from shoal.node.persistence.rdb_primitives import encode_string
-from shoal.node.persistence.unserved_slots import KEPT_FIELD
 from shoal.node.server.state.remembered_pops import FIELD as POPS_FIELD
 from shoal.node.server.state.remembered_pops import Pop
 from tests.cli.conftest import shoal
 from tests.processes.nodes import PATIENT_MS
 from tests.support.patience import DEADLINE_SECONDS
-from tests.support.snapshot_headers import add_header_field
 
 pytestmark = pytest.mark.processes
 
@@ -134,33 +133,25 @@ def test_a_folder_of_plain_snapshots_is_restored(emptied, tmp_path):
     assert contents(emptied) == DATA
 
 
+def add_header_field(snapshot: Path, name: bytes, value: bytes) -> None:
+    """Insert an auxiliary field after the version, and turn the checksum off."""
+    data = snapshot.read_bytes()
+    field = b"\xfa" + encode_string(name) + encode_string(value)
+    snapshot.write_bytes(data[:9] + field + data[9:-8] + bytes(8))
+
+
 def plain_snapshot_with(folder: Path, key: str) -> Path:
     (folder / "nodes.json").unlink()
     (snapshot,) = [path for path in folder.glob("*.rdb") if DATA[key] in path.read_bytes()]
     return snapshot
 
 
-def handoff_in(stage: Stage) -> bytes:
-    return format_handoffs([Handoff("1" * 40, stage, 1 << key_slot(b"b"), "2" * 40, "3" * 40)]).encode()
-
-
-@pytest.mark.parametrize(
-    ("field", "value"),
-    [
-        (HANDOFFS_FIELD, handoff_in(Stage.ARRIVING)),
-        (b"shoal-withheld-handoffs", handoff_in(Stage.DISCARDING)),
-        (KEPT_FIELD, b"pending:%d-%d" % (key_slot(b"b"), key_slot(b"b"))),
-    ],
-    ids=["import", "earlier release", "stray"],
-)
-def test_keys_that_their_file_marks_as_not_served_are_never_restored(emptied, tmp_path, field, value):
-    (snapshot,) = [path for path in tmp_path.glob("*.rdb") if DATA["b"] in path.read_bytes()]
-    add_header_field(snapshot, field, value)
-    alone = shoal("restore", emptied.url, snapshot)
-    assert (alone.status, contents(emptied)) == (0, {})
-    assert "Leaving out 1 slot" in alone.out
-    refused_then_forced(emptied, tmp_path, "This backup lacks 1 slot")
-    assert contents(emptied) == {"a": DATA["a"]}
+@pytest.mark.parametrize("field", [HANDOFFS_FIELD, WITHHELD_HANDOFFS_FIELD])
+def test_the_keys_of_a_migration_are_restored_from_a_file_saved_before_it_ended(emptied, tmp_path, field):
+    arriving = Handoff("1" * 40, Stage.ARRIVING, 1 << key_slot(b"b"), "2" * 40, "3" * 40)
+    add_header_field(plain_snapshot_with(tmp_path, "b"), field, format_handoffs([arriving]).encode())
+    refused_then_forced(emptied, tmp_path, "during a migration of 1 slot")
+    assert contents(emptied) == DATA
 
 
 def swap_snapshots(folder: Path) -> Path:
@@ -174,7 +165,7 @@ def swap_snapshots(folder: Path) -> Path:
 
 
 @pytest.mark.parametrize("marks", [(), ("importing",), ("importing", "migrating")])
-def test_keys_of_another_nodes_slot_are_left_out_unless_it_was_migrating(emptied, tmp_path, marks):
+def test_keys_of_another_nodes_slot_need_force_unless_it_was_migrating(emptied, tmp_path, marks):
     assert shoal("restore", emptied.url, tmp_path, "--dry-run").status == 0
     other = swap_snapshots(tmp_path)
     nodes = json.loads((tmp_path / "nodes.json").read_text())
@@ -183,8 +174,27 @@ def test_keys_of_another_nodes_slot_are_left_out_unless_it_was_migrating(emptied
         if mark in marks:
             node[mark] = {str(key_slot(b"b")): next(each["name"] for each in nodes if each is not node)}
     (tmp_path / "nodes.json").write_text(json.dumps(nodes))
-    assert shoal("restore", emptied.url, tmp_path).status == 0
-    assert contents(emptied) == ({"b": DATA["b"]} if "migrating" in marks else {})
+    is_refused = f"{other.name} has keys in 1 slot" in shoal("restore", emptied.url, tmp_path).err
+    assert (is_refused, contents(emptied)) == ("migrating" not in marks, {})  # "a" is a stray key too
+    refused_then_forced(emptied, tmp_path, "has keys in 1 slot that another node owns")
+    assert contents(emptied) == DATA
+
+
+@pytest.mark.parametrize(("field", "is_refused"), [(HANDOFFS_FIELD, False), (WITHHELD_HANDOFFS_FIELD, True)])
+def test_hidden_keys_that_their_owner_may_lack_are_left_out_only_with_force(
+    emptied, tmp_path, field, is_refused
+):
+    other = swap_snapshots(tmp_path)
+    slots = 1 << key_slot(b"b") | 1 << key_slot(b"f")
+    discarding = Handoff("1" * 40, Stage.DISCARDING, slots, "2" * 40, "3" * 40)
+    add_header_field(other, field, format_handoffs([discarding]).encode())
+    loss = f"Leaving out the keys of 1 slot in {other.name}"
+    assert (loss in shoal("restore", emptied.url, tmp_path).err) is is_refused
+    assert shoal("restore", emptied.url, tmp_path, "--force").status == 0
+    assert contents(emptied) == {"a": DATA["a"]}
+    alone = shoal("restore", emptied.url, other, "--json", "--force")
+    assert alone.status == 0 and contents(emptied) == DATA
+    assert "Leaving out" not in str(alone.document["accepted_losses"])
 
 
 @pytest.mark.parametrize("options", [(), ("--replace",)])

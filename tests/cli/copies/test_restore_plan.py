@@ -4,54 +4,48 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
+
 from shoal.cli.backup_files import Snapshot
 from shoal.cli.restore_plan import Contents, plan_restore
+from shoal.cluster.state.handoff_state import Handoff, Stage
 
 SLOT = 1 << 7
 
 
-def plan_of(*files: str, last_wins: bool = False):
-    """Each file has keys in the slot. Its words say what the slot was to its node."""
-    snapshots = [
-        Snapshot(
-            Path(str(index)),
-            epoch=index,
-            **{field: SLOT * (field in words) for field in ("owned", "importing", "migrating")},
-        )
-        for index, words in enumerate(files)
-    ]
+def takes(*files: tuple[Stage | None, bool], last_wins: bool = False) -> list[int]:
+    """Each file has keys in the slot, a stage and whether it owns it. Returns the files that are read."""
+    snapshots = [Snapshot(Path(str(index)), owned=SLOT * owns) for index, (_, owns) in enumerate(files)]
     contents = {
-        snapshot.path: Contents(SLOT, unserved=SLOT * ("unserved" in words))
-        for snapshot, words in zip(snapshots, files, strict=True)
+        snapshot.path: Contents(SLOT, [Handoff("name", stage, SLOT, "peer", "shard")] if stage else [])
+        for snapshot, (stage, _) in zip(snapshots, files, strict=True)
     }
-    return plan_restore(snapshots, contents, last_wins=last_wins)
-
-
-def takes(*files: str, last_wins: bool = False) -> list[int]:
-    plan = plan_of(*files, last_wins=last_wins)
+    plan = plan_restore(snapshots, contents, last_wins=last_wins)
     order = [int(part.snapshot.path.name) for part in plan.parts if part.slots & SLOT]
     assert bool(plan.overlap) is (len(order) > 1)
     return order
 
 
-def test_without_known_owners_all_served_copies_are_restored():
-    assert takes("", "unserved", "") == [0, 2]
+@pytest.mark.parametrize("stage", Stage)
+def test_the_only_copy_of_a_slot_is_restored(stage):
+    assert takes((stage, False)) == [0]
 
 
-def test_a_slot_comes_only_from_its_owner():
-    assert takes("", "owned", "importing") == [1]
+@pytest.mark.parametrize("stage", [stage for stage in Stage if stage is not Stage.ACCEPTED])
+def test_a_copy_is_left_out_only_for_a_known_owner(stage):
+    assert takes((stage, False), (None, True)) == [1]
+    assert takes((stage, False), (None, False)) == [1, 0]
+    assert takes((stage, False), (None, False), last_wins=True) == [0, 1]
 
 
-def test_of_two_owners_the_one_with_the_greater_epoch_counts():
-    assert takes("owned", "owned") == [1]
+def test_a_paused_source_supersedes_its_targets_partial_copy():
+    assert takes((Stage.ARRIVING, False), (Stage.LEAVING, True)) == [1]
 
 
-def test_the_owner_wins_over_the_target_of_a_move_by_key():
-    assert takes("importing", "owned migrating") == [1, 0]
-    assert takes("owned migrating", "importing", last_wins=True) == [1, 0]
+def test_two_paused_owners_do_not_supersede_each_other():
+    assert takes((Stage.LEAVING, True), (Stage.LEAVING, True)) == [0, 1]
 
 
-def test_another_file_stands_in_for_an_owner_that_did_not_serve_the_slot():
-    assert takes("", "owned unserved") == [0]
-    assert not plan_of("", "owned unserved").missing
-    assert plan_of("unserved", "owned unserved").missing == SLOT
+def test_the_owner_wins_over_the_stray_keys_of_a_cancelled_move():
+    assert takes((None, False), (None, True)) == [1, 0]
+    assert takes((None, True), (None, False), last_wins=True) == [1, 0]

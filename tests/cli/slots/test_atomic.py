@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 import signal
 import subprocess
 from functools import partial
@@ -14,7 +13,7 @@ from tests.cli.breakage import Breakage
 from tests.cli.conftest import shoal, shoal_command
 from tests.processes.migration.atomic import finish, pipeline
 from tests.processes.migration.peer_clusters import REDIS88, VALKEY, cluster_of
-from tests.processes.nodes import DEADLINE_SECONDS, SHOAL, running_cluster, wait_until
+from tests.processes.nodes import DEADLINE_SECONDS, SHOAL, running_cluster
 from tests.support.peers import REDIS88_SERVER, VALKEY9_SERVER, needs
 from tests.support.sizes import REAL_REPAIRS
 
@@ -67,11 +66,6 @@ def test_progress_is_reported_and_ctrl_c_cancels_the_migration(tmp_path):
         assert (source.ask("DBSIZE"), target.ask("DBSIZE")) == (12, 0)
 
 
-def has_hidden_keys(node) -> bool:
-    stored = re.search(r"db0:keys=(\d+)", node.ask("INFO", "keyspace"))
-    return stored is not None and int(stored[1]) > node.ask("DBSIZE")
-
-
 @pytest.mark.parametrize("seed", range(REAL_REPAIRS))
 def test_fix_repairs_a_generated_broken_cluster(tmp_path, seed):
     with running_cluster(tmp_path, 3, 0, "--cluster-require-full-coverage", ("yes", "no")[seed % 2]) as nodes:
@@ -79,5 +73,4 @@ def test_fix_repairs_a_generated_broken_cluster(tmp_path, seed):
         breakage.apply()
         fixed = shoal("fix", nodes[0].address, "--search-multiple-owners", "--yes", "--force")
         assert fixed.status == 0, fixed.out
-        wait_until(lambda: not any(map(has_hidden_keys, nodes)), "the keys of lost slots are gone")
-        breakage.check_repaired(path.read_bytes() for path in tmp_path.rglob("*.kept-[0-9]*"))
+        breakage.check_repaired()

@@ -20,6 +20,9 @@ def test_open_slots_are_repaired_after_their_source_is_failed_over(shards: list[
     nodes.kill(port(source))
     take_over(successor, [target, third])
     fixed = shoal("fix", third, "--yes")
+    if nodes.program == REDIS7_SERVER:  # its successor knows no open slots, so the moved keys are stray
+        assert fixed.status == 1 and "stray keys" in fixed.out + fixed.err
+        fixed = shoal("fix", third, "--yes", "--force")
     assert fixed.status == 0, fixed
     owners = [address for address in (successor, target) if ask(address, "DBSIZE") == len(KEYS)]
     assert len(owners) == 1

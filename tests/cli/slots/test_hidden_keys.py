@@ -51,7 +51,7 @@ def test_a_slot_without_an_owner_goes_to_the_node_with_its_keys(cluster: list[st
     eventually(lambda: read(holder, KEYS), "the keys are served")
 
 
-def test_the_command_that_check_advises_names_the_holder_and_changes_nothing(cluster: list[str]) -> None:
+def test_the_command_that_check_advises_names_stray_keys_and_changes_nothing(cluster: list[str]) -> None:
     owner, holder = cluster[:2]
     leave_stray_keys(owner, holder)
     assert ask(holder, "KEYS", "*") == []
@@ -59,7 +59,7 @@ def test_the_command_that_check_advises_names_the_holder_and_changes_nothing(clu
     advice = checked.out.partition("See shoal ")[2].splitlines()[0]
     planned = shoal(*advice.split())
     assert planned.status == 1
-    assert f"what {holder} has of it" in planned.out
+    assert any(key in planned.out for key in KEYS[::2])
     assert "-<-" not in own_line(holder)
     assert ask(holder, "DBSIZE") == len(KEYS[::2])
 

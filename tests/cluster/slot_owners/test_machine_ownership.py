@@ -14,6 +14,7 @@ from shoal.cluster.bus.messages import (
     FailoverAuthRequest,
     MessageFlag,
     MessageType,
+    Module,
     NodeFlag,
     Ping,
     Update,
@@ -21,6 +22,7 @@ from shoal.cluster.bus.messages import (
 from shoal.cluster.machine import ClusterMachine
 from shoal.cluster.membership import pings
 from shoal.cluster.nodes_conf import config_file
+from shoal.cluster.state import drain_records
 from shoal.cluster.state.saved import saved_config
 from tests.cluster.bitmaps import slots_to_bitmap
 from tests.cluster.stage import STANDARD, A, B, C, D, E, F, Stage, member
@@ -118,24 +120,43 @@ def test_an_unchanged_claim_costs_nothing() -> None:
     assert not stage.emitted(fx.TopologyChanged) and not stage.emitted(fx.PersistConfig)
 
 
-def test_the_keys_of_slots_lost_to_another_are_stray() -> None:
+def test_the_keys_of_slots_lost_to_another_are_kept_and_marked() -> None:
     stage = Stage(B, keys={5461: 3, 9000: 1})
     stage.receive(C, stage.ping(C, config_epoch=5, slots=SOME_OF_B))
-    assert (stage.view.stray_bits, stage.view.importing) == (1 << 5461, {})
+    owner = stage.view.nodes[C]
+    assert stage.view.importing == {5461: owner}
+    assert stage.emitted(fx.ReplicateOpenSlots) == [fx.ReplicateOpenSlots((ev.SetSlotImporting(5461, C),))]
     assert stage.view.myself.is_primary
 
 
-def test_a_primary_with_keys_in_its_lost_slots_follows_their_owner_once_they_are_removed() -> None:
+def test_a_primary_with_keys_in_its_lost_slots_does_not_become_a_replica() -> None:
     stage = Stage(B, keys={9000: 1})
     stage.receive(C, stage.ping(C, config_epoch=5, slots=ALL_OF_B))
     assert stage.view.myself.is_primary
-    stage.keys.clear()
-    stage.step(ev.StrayKeysRemoved(1 << 9000))
-    assert stage.view.myself.primary is stage.view.nodes[C]
+    assert stage.view.importing == {9000: stage.view.nodes[C]}
+
+
+@pytest.mark.parametrize(
+    ("record", "imports", "is_outdated"),
+    [
+        (f"{B}/3/", False, True),
+        (f"{B}/3/", True, False),
+        (f"{B}/2/", False, False),
+        (f"{B}/3/a b", False, False),
+    ],
+    ids=["drained by a successor", "a later import", "its own drain", "malformed"],
+)
+def test_kept_keys_are_deleted_if_all_are_outdated(record: str, imports: bool, is_outdated: bool) -> None:
+    stage = Stage(B, keys={9000: 1})
+    stage.receive(C, stage.ping(C, config_epoch=5, slots=ALL_OF_B))
+    if imports:
+        stage.ask(ev.SetSlotImporting(7, A))
+    stage.receive(A, Module(stage.header(A), drain_records.MODULE_ID, 0, record.encode()))
+    assert bool(stage.emitted(fx.ResetDataset)) == is_outdated
 
 
 def test_a_primary_that_loses_its_last_slot_follows_the_new_owner() -> None:
-    stage = Stage(B, keys={})
+    stage = Stage(B)
     stage.receive(C, stage.ping(C, config_epoch=5, slots=ALL_OF_B))
     assert stage.emitted(fx.FollowPrimary) == [fx.FollowPrimary(C, "10.0.0.3", 7000)]
     assert stage.view.myself.primary is stage.view.nodes[C]
@@ -158,9 +179,8 @@ def promote_replica_without_slots(stage: Stage, *, flags: MessageFlag, shard_id:
 @pytest.mark.parametrize("is_promotion_first", [True, False])
 def test_a_drained_primary_with_imported_keys_follows_its_promoted_replica(is_promotion_first: bool) -> None:
     """Otherwise both would serve the importing slot, and a deletion on one would not reach the other."""
-    stage = Stage(A, keys={})
+    stage = Stage(A, keys={5461: 1})
     stage.ask(ev.SetSlotImporting(5461, B))
-    stage.keys[5461] = 1
     steps = [
         lambda: promote_replica_without_slots(stage, flags=OF_SHOAL),
         lambda: stage.receive(C, stage.ping(C, config_epoch=5, slots=ALL_OF_A)),
@@ -184,9 +204,8 @@ def test_the_promotion_of_a_replica_is_saved_until_it_is_a_replica_again() -> No
 @pytest.mark.parametrize(("flags", "shard_id"), [(OF_SHOAL, D), (MessageFlag.EXT_DATA, A)])
 def test_a_drained_primary_keeps_imported_keys_if_its_replica_may_have_been_reset(flags, shard_id) -> None:
     """A reset gives a Shoal node another shard ID. Redis keeps its own."""
-    stage = Stage(A, keys={})
+    stage = Stage(A, keys={5461: 1})
     stage.ask(ev.SetSlotImporting(5461, B))
-    stage.keys[5461] = 1
     stage.receive(C, stage.ping(C, config_epoch=5, slots=ALL_OF_A))
     promote_replica_without_slots(stage, flags=flags, shard_id=shard_id)
     assert stage.view.myself.is_primary
@@ -338,7 +357,7 @@ def test_a_primary_reconciles_its_slots_with_the_loaded_keys() -> None:
     stage.step(ev.DataLoaded((0, 5461, 16383)))
     view = stage.view
     assert view.slot_owner[5461] is view.slot_owner[16383] is view.myself
-    assert (view.importing, view.slot_owner[0]) == ({}, view.nodes[A])
+    assert view.importing == {0: view.nodes[A]}
     assert fx.PersistConfig(fsync=True) in stage.effects
     stage.step(ev.DataLoaded((0, 5461, 16383)))
     assert fx.PersistConfig(fsync=True) not in stage.effects, "it agrees by now"
@@ -387,9 +406,8 @@ def test_a_half_moved_slot_stays_open_after_a_failover_at_either_end(dies: int) 
 
 def test_the_target_defends_an_imported_slot_against_a_stale_claim_of_the_source() -> None:
     """In two concurrent reshards, the source is also a target, and so takes a greater epoch."""
-    stage = Stage(B, keys={})
+    stage = Stage(B, keys={3: 1})
     stage.ask(ev.SetSlotImporting(3, A))
-    stage.keys[3] = 1
     stage.ask(ev.SetSlotNode(3, B))
     stage.receive(A, stage.ping(A, config_epoch=9, current_epoch=9))
     assert stage.view.slot_owner[3] is stage.view.myself
@@ -401,9 +419,8 @@ def test_the_target_defends_an_imported_slot_against_a_stale_claim_of_the_source
 
 def test_a_primary_with_imported_keys_stays_a_primary_without_slots() -> None:
     """A full sync from the new owner of its last slot would delete these keys."""
-    stage = Stage(B, keys={})
+    stage = Stage(B, keys={3: 1})
     stage.ask(ev.SetSlotImporting(3, A))
-    stage.keys[3] = 1
     stage.receive(A, stage.ping(A, config_epoch=9, slots=slots_to_bitmap(range(10923))))
     assert stage.view.myself.is_primary
     assert stage.view.importing == {3: stage.view.nodes[A]}
@@ -442,9 +459,8 @@ def test_a_promoted_replica_inherits_slots_that_its_primary_had_just_imported() 
 @pytest.mark.parametrize("has_synced", [False, True])
 def test_a_replica_remembers_over_a_restart_that_it_has_changed_shards(has_synced: bool) -> None:
     """Its keys cannot tell, if their slots have gone to the new shard as well."""
-    stage = Stage(D, keys={}, replica_validity_factor=0)
+    stage = Stage(D, keys={16383: 1}, replica_validity_factor=0)
     stage.receive(C, stage.ping(C, config_epoch=9, slots=slots_to_bitmap([*range(5461), 16383])))
-    stage.keys[16383] = 1
     assert stage.view.myself.primary.id == C
     seen_ms = stage.now_ms if has_synced else None
     stage.step(ev.ReplicationProgress(10, primary=C, primary_last_seen_ms=seen_ms))

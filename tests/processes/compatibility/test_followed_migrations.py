@@ -11,7 +11,7 @@ from random import Random
 import pytest
 
 from shoal.cli.file_checks import check_snapshot
-from shoal.cluster.state.handoff_state import NO_PEER
+from shoal.node.persistence.migration_records import FOREIGN_PEER
 from tests.processes import mixed_cluster
 from tests.processes.compatibility.datasets import dataset_of, send
 from tests.processes.compatibility.servers import PROGRAMS, REAL
@@ -24,8 +24,6 @@ from tests.unit.persistence.random_values import commands_for
 pytestmark = [pytest.mark.processes, needs(*REAL.values())]
 
 SLOT, TAG = 0, b"{06S}"
-SMALL_VALUES = 25
-"""How many of the first 30 values are too small to be the beginning of another."""
 REDIS, VALKEY = "redis 8.8", "valkey 9.1"
 with_atomic_migration = pytest.mark.parametrize("name", [REDIS, VALKEY])
 
@@ -96,10 +94,6 @@ def stored_keys(node: Node) -> int:
     return check_snapshot(node.directory / "dump.rdb", 0).keys
 
 
-def kept_key_counts(node: Node) -> list[int]:
-    return [check_snapshot(path, 0).keys for path in node.directory.glob("*.kept-[0-9]")]
-
-
 @with_atomic_migration
 def test_a_replica_that_sees_its_primary_drained_keeps_no_copy(tmp_path: Path, name: str) -> None:
     follows_slots = ("--cluster-allow-replica-migration", "yes")
@@ -146,7 +140,7 @@ def test_a_replica_follows_a_cancelled_import_a_complete_one_and_an_export(tmp_p
         shards.start_move(target, source)
         wait_until(lambda: not stored_keys(target), "the slot has moved back")
         shards.check_replica()
-        assert NO_PEER not in (ours.directory / "nodes.conf").read_text()
+        assert FOREIGN_PEER not in (ours.directory / "nodes.conf").read_text()
 
 
 @with_atomic_migration
@@ -166,9 +160,7 @@ def test_a_promoted_replica_discards_an_unfinished_import(
         wait_until(lambda: not stored_keys(shards.ours), "the keys are deleted")
 
 
-def test_a_promoted_replica_keeps_the_whole_values_of_an_import_from_before_its_restart(
-    tmp_path: Path,
-) -> None:
+def test_the_record_of_another_import_does_not_end_a_restarted_replicas_doubt(tmp_path: Path) -> None:
     with two_shards(tmp_path, VALKEY) as shards:
         source, target, ours = shards.source, shards.target, shards.ours
         replicate(ours, target)
@@ -177,13 +169,13 @@ def test_a_promoted_replica_keeps_the_whole_values_of_an_import_from_before_its_
         ours.ask("SAVE")
         restart_as_shoal(ours, "--appendonly", "no")
         catch_up(ours, target)
-        assert ours.log.count("Full resync from master") == 1
+        assert ours.log.count("Full resync from master") == 1  # another one would end the doubt
         source.ask("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", SLOT + 1, SLOT + 1, "NODE", id_of(target))
         nodes_conf = ours.directory / "nodes.conf"
-        wait_until(lambda: nodes_conf.read_text().count(NO_PEER) == 2, "it has both records")
-        ours.ask("CLUSTER", "FAILOVER", "TAKEOVER")
+        wait_until(lambda: nodes_conf.read_text().count(FOREIGN_PEER) == 2, "it has both records")
+        ours.ask("CLUSTER", "FAILOVER", "TAKEOVER")  # in sync, so the takeover adds no doubt
         wait_until(lambda: not stored_keys(ours), "the keys are deleted")
-        assert kept_key_counts(ours) == [SMALL_VALUES]
+        assert [check_snapshot(path, 0).keys for path in ours.directory.glob("*.kept-*")] == [30]
 
 
 def test_a_replica_does_not_repeat_the_takeover_that_valkey_propagates(tmp_path: Path) -> None:
@@ -237,14 +229,13 @@ def test_a_node_discards_the_unfinished_import_in_its_files(
 
 
 @with_atomic_migration
-def test_a_snapshot_from_before_the_end_of_an_import_goes_to_a_kept_copy(tmp_path: Path, name: str) -> None:
+def test_an_outdated_record_in_the_files_deletes_nothing(tmp_path: Path, name: str) -> None:
     with two_shards(tmp_path, name) as shards:
         shards.start_endless_import()
         shards.hold_handoff(is_held=False)
         wait_until(lambda: not stored_keys(shards.source), "the slot has moved")
         restart_as_shoal(shards.target, "--appendonly", "no")
-        assert shards.target.ask("DBSIZE") == 0
-        wait_until(lambda: kept_key_counts(shards.target) == [SMALL_VALUES], "the copy is written")
+        assert shards.target.ask("DBSIZE") == 30
 
 
 def restart_as_shoal(node: Node, *directives: str) -> None:

@@ -153,9 +153,7 @@ def test_a_key_of_a_closed_slot_is_never_replaced_unasked(ends: tuple[Node, Node
         assert move(client, target, KEYS[1:2], "COPY") in ("OK", "True")
         target.ask("CLUSTER", "SETSLOT", SLOT, "NODE", target.ask("CLUSTER", "MYID"))
         wait_until(lambda: not owns(source), "the source knows the new owner")
-        target.ask("SET", KEYS[1], "newer")
-        assert move(client, target, KEYS[1:2]).endswith(f":{target.port}")  # a redirect
-        assert target.ask("GET", KEYS[1]) == "newer"
+        assert "BUSYKEY" in move(client, target, KEYS[1:2])
 
 
 def test_a_key_that_exists_on_the_target_stays_and_the_others_move(ends: tuple[Node, Node]) -> None:

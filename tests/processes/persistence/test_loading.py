@@ -8,12 +8,10 @@ from pathlib import Path
 import hiredis
 import pytest
 
-from shoal.node.persistence.unserved_slots import KEPT_FIELD
 from shoal.node.resp.writer import encode_command
 from tests.processes.nodes import HOST, Node, ask, running_node, running_nodes, wait_until
 from tests.support.patience import DEADLINE_SECONDS
 from tests.support.ports import free_port
-from tests.support.snapshot_headers import add_header_field
 
 pytestmark = pytest.mark.processes
 
@@ -201,21 +199,6 @@ def test_debug_reload_and_loadaof_reply_after_loading(tmp_path: Path) -> None:
             if args[1] == "RELOAD":
                 assert node.ask("DEBUG", "DIGEST") == digest
             assert node.ask("GET", "written") == "1"
-
-
-@pytest.mark.parametrize("cluster_enabled", ["no", "yes"])
-def test_debug_reload_leaves_out_marked_keys_but_no_later_ones(tmp_path: Path, cluster_enabled: str) -> None:
-    with running_node(tmp_path, "--cluster-enabled", cluster_enabled, *DEBUG) as node:
-        node.ask("DEBUG", "POPULATE", 3)
-        node.ask("SAVE")
-        snapshot = node.directory / "dump.rdb"
-        add_header_field(snapshot, KEPT_FIELD, b"pending:0-16383")
-        node.ask("DEBUG", "RELOAD", "NOSAVE")
-        assert node.ask("DBSIZE") == 0
-        node.ask("DEBUG", "POPULATE", 3)
-        node.ask("SAVE")
-        node.ask("DEBUG", "RELOAD", "NOSAVE")
-        assert node.ask("DBSIZE") == 3
 
 
 def test_debug_loadaof_without_a_file_does_not_leave_the_node_loading(tmp_path: Path) -> None:

@@ -89,11 +89,6 @@ def test_shoal_why_names_the_copy_and_takes_it_for_no_disk_error(tmp_path):
     with running_cluster(tmp_path, 2, 1) as (full, empty, replica, _):
         fill(full, ["{b}1", "{b}2"])
         wait_for_sync(replica, full)
-        replica.ask("CONFIG", "SET", "cluster-replica-no-failover", "yes")
-        full.kill()
-        wait_until(
-            lambda: "fail" in replica.ask("CLUSTER", "NODES").replace("nofailover", ""), "it has failed"
-        )
         replica.ask("CLUSTER", "REPLICATE", empty.ask("CLUSTER", "MYID"))
         wait_for_sync(replica, empty)
         report = shoal("why", replica.address).out

@@ -58,10 +58,10 @@ def test_the_new_owner_need_not_be_known():
 def test_the_import_ends_on_a_durable_node_whose_replicas_have_left():
     def ends_while_suspended(seed):
         with probe(SlotMigrations, "_has_lost_slots", SlotMigrations._has_lost_slots) as hits:
-            Absence(seed, "accepted", "cut", durable=1).run()
+            Absence(seed, "claimed", "cut", next_owner="peer", durable=1).run()
         return hits
 
-    assert any(map(ends_while_suspended, range(1, 201)))
+    assert any(map(ends_while_suspended, range(91, 291)))
 
 
 def test_a_target_yields_to_a_drained_source_that_has_become_its_successor():

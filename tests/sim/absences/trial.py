@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from random import Random
 
 from shoal.cluster.membership.gossip import FRESH_MS
+from shoal.cluster.slot_owners.handoffs import awaits_failed_source
 from shoal.cluster.slots import SLOT_COUNT
 from tests.sim.checkers import Violation
 from tests.sim.nodes.cluster import NODE_TIMEOUT_MS, Cluster, tag_of
@@ -63,6 +64,7 @@ class Absence:
         self.absent, self._peers = (source[0], target) if is_source else (target[0], source)
         self.left_at = ""
         """The stage in which the fault struck, or "ended" if a drained source has skipped that."""
+        self._is_forgotten = False
         self.knew_next_owner = False
         """Whether the absent node knew the slots' next owner when it returned."""
 
@@ -121,6 +123,9 @@ class Absence:
     def _bring_back(self):
         cures = {"kill": self.absent.start, "pause": self.absent.resume, "cut": self.cluster.network.heal}
         cures[self.fault]()
+        if self._is_forgotten:
+            for node in (node for node in self._others if node.is_alive):
+                self.cluster.ask(node, "CLUSTER", "MEET", *self.absent.address)
         self.cluster.run(4 * NODE_TIMEOUT_MS)
 
     def _next_shard(self):
@@ -144,8 +149,23 @@ class Absence:
         if owner is not target:
             cluster.ask(owner, "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", 0, 1, "NODE", target.id)
             cluster.run(200)
+            self._forget_if_awaited()
             cluster.run_until(self._is_over, "the migration ends")
             cluster.run(NODE_TIMEOUT_MS)
+
+    def _forget_if_awaited(self):
+        """A migration waits for an absent source that has no replica, until an operator forgets it."""
+        if self.replicas or self._is_forgotten:
+            return
+        self.cluster.run(4 * NODE_TIMEOUT_MS)
+        if any(map(self._awaits_absent_source, self._others)):
+            self._is_forgotten = True
+            for node in self._others:
+                assert self.cluster.ask(node, "CLUSTER", "FORGET", self.absent.id) == "OK"
+
+    def _awaits_absent_source(self, node):
+        handoffs = node.view.handoffs.values()
+        return any(each.peer == self.absent.id and awaits_failed_source(node.view, each) for each in handoffs)
 
     def _is_over(self):
         is_owned = any(node.view.myself.slot_bits & 1 for node in self._others)

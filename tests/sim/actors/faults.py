@@ -265,6 +265,8 @@ class Faults:
             self._network.start_proxy(host)
             if node.host != host:
                 return  # it has restarted at an address where its peers can reach it, and elect it
+            if node in self._world.alive:
+                self._world.report_regained_proxy(node)
             is_replaced = any(
                 each.node is not node and each.lineage == lineages.of(node)
                 for each in lineages.tenures[tenures:]
@@ -278,6 +280,7 @@ class Faults:
         lineages = self._world.lineages
         tenures = len(lineages.tenures)
         self._network.stop_proxy(node.host)
+        self._world.report_lost_proxy(node)
         self._repair_later(start_proxy)
 
     def slow_network(self, node: Node) -> None:

@@ -1,7 +1,6 @@
 """An operator who runs failovers and reshards, moves replicas, and adds or removes a node during faults.
 
 An unresponsive node leaves an operation half done. After the faults, the operator finishes those.
-Its repairs use only what `shoal why` prints. It never forces one, deletes keys or restores a kept copy.
 """
 
 from __future__ import annotations
@@ -16,7 +15,6 @@ from tests.sim.actors import reshard
 from tests.sim.actors.clients import BUSY_SLOTS
 from tests.sim.actors.scripts import Script, Scripts, StepFailed
 from tests.sim.checkers.datasets import HOME_SLOT, is_in_sync, owns
-from tests.sim.checkers.kept_copies import kept_copies_among
 from tests.sim.nodes.node import Node
 
 if TYPE_CHECKING:
@@ -24,8 +22,6 @@ if TYPE_CHECKING:
 
 MAX_SLOTS = 2
 FIX_SHARE = 0.15
-TAKEOVER_SHARE = 0.3
-"""The share of moves that get a TAKEOVER, in a run with forced commands."""
 SABOTAGE_SHARE = 0.3
 """The share of operations that get a fault of their own. Random faults would rarely hit a short one."""
 
@@ -34,8 +30,8 @@ class Operator:
     def __init__(self, world: World, rng: Random) -> None:
         self._world, self._rng, self._options = world, rng, world.options
         self.scripts = Scripts(world)
-        self.has_forced = False
-        """Whether an episode of forced commands has begun."""
+        self.outdated_slots: list[int] = []
+        """Those that have left a shard after the files to which it has gone back."""
         self._moving: set[int] = set()
         self._resetting: set[Node] = set()
         self.moved: set[Node] = set()
@@ -89,31 +85,15 @@ class Operator:
 
     # --- replicas ----------------------------------------------------------------------------------
 
-    @property
-    def _may_take_over(self) -> bool:
-        """TAKEOVER in a partition could give each side its own majority."""
-        return not (
-            self._options.durable_replicas or self._options.layout or self._world.network.is_partitioned
-        )
-
-    def _take_over_from(self, primary: Node) -> None:
-        replicas = [node for node in self._responsive() if self._world.source_of(node) is primary]
-        if replicas and self._may_take_over and self._world.has_faults:
-            self._world.counts["takeovers around a move"] += 1
-            self._world.unserved_keys.allow_kept_copies()
-            self.scripts.send(replicas[0], "CLUSTER", "FAILOVER", "TAKEOVER")
-
     def fail_over(self) -> None:
-        """Ask one replica or two."""
+        """Ask one replica or two. TAKEOVER in a partition could give each side its own majority."""
         modes = [(), (), ("FORCE",)]
-        if self._may_take_over:
+        if not (self._options.durable_replicas or self._options.layout or self._world.network.is_partitioned):
             modes.append(("TAKEOVER",))
         mode = self._rng.choice(modes)
         links = {node: node.server.replication.primary_link for node in self._responsive()}
         replicas = [node for node, link in links.items() if link and (link.last_seen_ms or not mode)]
         for replica in self._rng.sample(replicas, min(len(replicas), self._rng.choice([1, 1, 1, 2]))):
-            if mode:
-                self._world.unserved_keys.allow_kept_copies()
             self.scripts.send(replica, "CLUSTER", "FAILOVER", *mode)
             self._world.clients.bursts(2)
             self._sabotage([replica, self._world.by_host[links[replica].host]], round_trips=2)
@@ -140,7 +120,7 @@ class Operator:
     def _reset(self, node: Node) -> Script:
         if not node.is_responsive or node in self._resetting:
             raise StepFailed
-        self.count_membership_change()
+        self._count_membership_change()
         self._resetting.add(node)
         if self._world.has_faults and self._rng.random() < SABOTAGE_SHARE:
             self._world.faults.torn_save(node)
@@ -166,7 +146,7 @@ class Operator:
     def _attach(self, node: Node) -> None:
         if owners := [owner for owner in self.primaries() if owner.view.myself.slot_count]:
             owner = self._rng.choice(owners)
-            self.count_membership_change()
+            self._count_membership_change()
             self.moved.add(node)
             self._world.loss_budget.record_departure(node)
             self.scripts.send(node, "CLUSTER", "REPLICATE", owner.id)
@@ -176,9 +156,8 @@ class Operator:
         other = self._rng.choice([member for member in self.members if member is not node])
         self.scripts.send(node, "CLUSTER", "MEET", *other.address)
 
-    def count_membership_change(self) -> None:
+    def _count_membership_change(self) -> None:
         self._world.counts["membership changes"] += 1
-        self._world.unserved_keys.allow_kept_copies()
         self._has_changed_members = True
 
     # --- slots -------------------------------------------------------------------------------------
@@ -236,9 +215,6 @@ class Operator:
         self.scripts.start(run())
         self._world.clients.bursts(3)
         self._sabotage([source, target], round_trips=10)
-        if self._options.forced and self._rng.random() < TAKEOVER_SHARE:
-            take_over = partial(self._take_over_from, self._rng.choice([source, target]))
-            self._world.scheduler.after(self._rng.randint(0, 20 * self._options.max_delay_ms), take_over)
 
     def _movable_primaries(self) -> list[Node]:
         """The primaries that can give or take slots now."""
@@ -298,14 +274,14 @@ class Operator:
         if not self._is_spare_wanted:
             if self._world.scheduler.now >= self._may_meet_spare_at:
                 self._is_spare_wanted = True
-                self.count_membership_change()
+                self._count_membership_change()
                 self._rejoin(spare)
         elif self._options.durable_replicas:
             if spare.view.myself.is_primary:
                 self._attach(spare)
         elif spare.is_responsive and not self._moving and not self._is_spare_needed():
             self._is_spare_wanted = False
-            self.count_membership_change()
+            self._count_membership_change()
             self._forget_spare()
 
     def _is_spare_needed(self) -> bool:
@@ -333,37 +309,20 @@ class Operator:
     def tidy_up(self) -> None:
         """Finish interrupted operations. Called repeatedly; gives each attempt time to take effect."""
         world = self._world
-        if not self._is_time_to_tidy_up():
+        if self.scripts.running or world.scheduler.now < self._tidied_at + self._options.node_timeout_ms:
             return
-        self._archive_kept_copies()
+        self._tidied_at = world.scheduler.now
         if self._has_changed_members:
             self._complete_membership()
         # A replaced primary must step down by itself, unless its successor has given all slots away.
         owners = [node for node in self.members if node.view.myself.slot_count]
-        if not self._can_fix() or (any(map(world.lineages.rivals_of, owners)) and not self.has_forced):
+        if not self._can_fix() or any(map(world.lineages.rivals_of, owners)):
             return
         if self._agree_on_owners():
             self._share_replicas()
-        has_acted = self._options.operations or self._options.story or self.has_forced
-        if has_acted and reshard.needs_fix(self.primaries()):
+            reshard.mark_stray_keys(world, self.primaries())
+        if (self._options.operations or self._options.story) and reshard.needs_fix(self.primaries()):
             reshard.fix(world)
-
-    def _is_time_to_tidy_up(self) -> bool:
-        now_ms = self._world.scheduler.now
-        if self.scripts.running or now_ms < self._tidied_at + self._options.node_timeout_ms:
-            return False
-        self._tidied_at = now_ms
-        return True
-
-    def _archive_kept_copies(self) -> None:
-        """Move the copies off each machine that has no room for another."""
-        for node in self._responsive():
-            names = kept_copies_among(node.storage.durable_files())
-            if len(names) >= node.server.config.replica_kept_copies > 0:
-                self._world.unserved_keys.review()
-                self._world.note(f"operator archives {sorted(names)} of {node}")
-                for name in names:
-                    del node.storage.change_names()[name]
 
     def _complete_membership(self) -> None:
         spare = self._world.spare

@@ -1,4 +1,4 @@
-"""The operator of a cluster with a layout. It states wishes and provides machines, and repairs little."""
+"""The operator of a cluster with a layout. It states wishes and provides machines, and repairs nothing."""
 
 from __future__ import annotations
 
@@ -7,9 +7,8 @@ from random import Random
 from typing import TYPE_CHECKING
 
 from shoal.cluster.settings import Layout
-from tests.sim.actors import reshard
 from tests.sim.actors.operator import Operator
-from tests.sim.checkers.datasets import info_of
+from tests.sim.checkers.datasets import database_of, info_of, owns
 from tests.sim.nodes.node import Node
 
 if TYPE_CHECKING:
@@ -90,25 +89,27 @@ class Provider(Operator):
                 needed = max(needed, max(layout.shards, node.view.size) * shard_size + held_back)
         self._provide(needed)
 
+    def _trim_outdated_slots(self) -> None:
+        for slot in self.outdated_slots:
+            for node in self._responsive():
+                if (
+                    node.view.myself.slot_count
+                    and database_of(node).count_in_slot(slot)
+                    and not owns(node, slot)
+                ):
+                    self._world.counts["outdated slots trimmed"] += 1
+                    self.scripts.send(node, "TRIMSLOTS", "RANGES", 1, slot, slot)
+
     def tidy_up(self) -> None:
-        """The manual leaves these to an operator: a lost last copy, and what forced commands have broken."""
+        """The manual leaves these to an operator: a lost last copy, a missed drain, and outdated keys."""
         self.supply()
+        self._trim_outdated_slots()
         for node in self._responsive():
             replicas = {each.id for each in node.view.myself.replicas}
             if node.view.refuses_psync and replicas - {each.id for each in self._world.nodes}:
                 self.scripts.send(node, "CONFIG", "SET", "cluster-allow-data-loss", "yes")
-        if self._is_time_to_tidy_up():
-            self._archive_kept_copies()
-            self._meet_forgotten_nodes()
-            if self.has_forced and self._can_fix() and reshard.needs_fix(self.primaries()):
-                reshard.fix(self._world)
-
-    def _meet_forgotten_nodes(self) -> None:
-        """`shoal why` says to add such a node or empty it. Without more facts, only adding is safe."""
-        reason = "stays out while it" if self.has_forced else "stays out while it has keys"
-        for node in self._responsive():
-            if reason in info_of(node)["cluster_layout_obstacle"]:
-                self._world.counts["forgotten nodes met"] += 1
-                for member in self._responsive():
-                    if len(member.view.nodes) > 1 and node.id not in member.view.nodes:
-                        self.scripts.send(member, "CLUSTER", "MEET", *node.address)
+            is_kept_out = "stays out while it has keys" in info_of(node)["cluster_layout_obstacle"]
+            shard = self._world.lineages.shard_of(node)
+            if is_kept_out and not any(each.view.myself.slot_count for each in shard):
+                self._world.counts["outdated primaries removed"] += 1
+                self._world.scrap(node)

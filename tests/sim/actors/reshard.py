@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 from shoal.cli.errors import CliError
 from shoal.cluster.slot_sets import ALL_SLOTS
 from tests.sim.actors.scripts import Script, StepFailed
+from tests.sim.checkers.datasets import database_of
 from tests.sim.nodes.node import Node
 from tests.sim.nodes.tool import run_tool
 
@@ -56,7 +57,6 @@ def move_atomically(world: World, source: Node, target: Node, slots: Sequence[in
 
 
 def needs_fix(primaries: Sequence[Node]) -> bool:
-    """Whether a slot is open or has no owner. For those, `shoal why` prints `shoal fix --yes`."""
     owned = 0
     for node in primaries:
         owned |= node.view.myself.slot_bits
@@ -68,7 +68,19 @@ def fix(world: World) -> None:
     world.counts["runs of shoal fix"] += 1
     world.note("shoal fix starts")
     try:
-        status, report = run_tool(world, "fix", "--yes", "--timeout", world.options.node_timeout_ms)
+        status, report = run_tool(
+            world, "fix", "--yes", "--force", "--timeout", world.options.node_timeout_ms
+        )
         world.note(f"shoal fix exits with {status}: {report['repairs']} {report['errors']}")
     except CliError as error:
         world.note(f"shoal fix fails: {error}")
+
+
+def mark_stray_keys(world: World, primaries: Sequence[Node]) -> None:
+    """Show `shoal fix` the slots of stray keys. `--search-multiple-owners` would be too slow."""
+    for node in primaries:
+        for slot in list(database_of(node).occupied_slots()):
+            owner = node.view.slot_owner[slot]
+            if owner is not None and not owner.is_myself and slot not in node.view.importing:
+                world.note(f"operator to {node}: slot {slot} has stray keys")
+                world.ask_all(node, [("CLUSTER", "SETSLOT", slot, "IMPORTING", owner.id)])

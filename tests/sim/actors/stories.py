@@ -173,6 +173,7 @@ class Stories:
                     world, primary, targets[0], [key_slot(tags[0])], lambda *ends: 0, 500
                 )
                 world.operator.scripts.start(move)
+                world.operator.outdated_slots.append(key_slot(tags[0]))
                 self._wait_for(lambda: not world.operator.scripts.running)
                 self._wait(0.5, at_least=0.5)
             self._lose_data(primary, replicas)

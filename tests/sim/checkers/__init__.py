@@ -43,6 +43,12 @@ class Checker:
     def ended(self, node: Node, ending: Ending) -> None:
         """Called when a process has ended. Its memory can be inspected until the next start."""
 
+    def lost_proxy(self, node: Node) -> None:
+        """Called when the proxy of a running node has stopped. Its peers cannot tell that from an exit."""
+
+    def regained_proxy(self, node: Node) -> None:
+        """Called when the proxy of a running node is back. To its peers, the node has restarted."""
+
     def stepped(self, step: Step) -> None:
         """Called after each step that changes the contents of nodes.conf."""
 

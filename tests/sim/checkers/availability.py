@@ -12,7 +12,6 @@ the members and the term. A shard can serve safely if a majority of the voters w
   with its data in its files and the replica is at another offset, or if the replica has restarted and the
   primary has outlived its last sync. Redis lets no restarted replica take over, nor one that has long been
   out of sync. So outside a single shard, both may also wait unless the primary's files cannot have more.
-  An AOF may have more for all that a replica knows, if the newest shard record had not reached it in time.
 - In durable mode, a write quorum of the members works. They must also be all members, or include the leader
   of the latest term, or a takeover quorum of complete ones. A node stays complete through a clean shutdown
   with files, a kill that leaves its AOF whole, and a power failure with `appendfsync always`.
@@ -78,8 +77,6 @@ class Copies(Checker):
         """The nodes that have not synced since their start."""
         self._crashed: set[Node] = set()
         """The nodes that have not synced since a crash."""
-        self._missed_record: set[Node] = set()
-        """The replicas that lacked the newest shard record when their primary, which has an AOF, ended."""
 
     def may_wait_like_redis(self, node: Node, primary: Node, since_ms: int) -> bool:
         """Whether Redis Cluster would not elect the replica from then on, and that may save writes.
@@ -98,8 +95,6 @@ class Copies(Checker):
         record = node.view.records.get(node.view.myself.shard_id)
         if record is not None and record.is_saved:
             return False
-        if node in self._missed_record:
-            return True
         is_behind = node.server.replication.history.offset < primary.server.replication.history.offset
         return is_behind or not primary.cluster.settings.allows_early_replacement
 
@@ -115,11 +110,6 @@ class Copies(Checker):
         shard_id = primary.view.myself.shard_id
         nodes = self.world.nodes
         return [node for node in nodes if node is not primary and node.view.myself.shard_id == shard_id]
-
-    def _peers_with_older_record(self, primary: Node) -> list[Node]:
-        shard_id = primary.view.myself.shard_id
-        record = primary.view.records.get(shard_id)
-        return [node for node in self._peers_of(primary) if node.view.records.get(shard_id) != record]
 
     def is_complete(self, node: Node) -> bool:
         """A node's own claim only adds to what is expected of it. `restarts.py` checks that it is true."""
@@ -145,7 +135,6 @@ class Copies(Checker):
                 self._outlived.discard(node)
                 self._restarted.discard(node)
                 self._crashed.discard(node)
-                self._missed_record.discard(node)
 
     def stepped(self, step: Step) -> None:
         """A replica that leaves its shard gives up the open slots, so its copy is void even if it returns."""
@@ -175,8 +164,6 @@ class Copies(Checker):
         if not (has_snapshot or has_current_aof(node, loses_power=False)):
             self.in_sync_ms.pop(node, None)
         self._record_outliving(node, ending)
-        if node.view.myself.owns_slots and node.server.config.appendonly:
-            self._missed_record.update(self._peers_with_older_record(node))
         if ending is Ending.SHUTDOWN:
             self._record_shutdown(node)
         else:

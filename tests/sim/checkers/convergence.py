@@ -10,7 +10,7 @@ from shoal.cluster.state.invariants import check
 from shoal.cluster.state.node import Node as KnownNode
 from shoal.cluster.state.view import ClusterView
 from tests.sim.checkers import Violation
-from tests.sim.checkers.datasets import database_of, foreign_slots, info_of, is_in_sync
+from tests.sim.checkers.datasets import HOME_SLOT, database_of, info_of, is_in_sync, owns
 from tests.sim.nodes.node import Node
 
 if TYPE_CHECKING:
@@ -53,8 +53,9 @@ def unfinished(world: World) -> Iterator[str]:
         elif server.is_primary:
             for slot in (*view.migrating, *view.importing):
                 yield f"slot {slot} is open on {node}"
-            for slot in foreign_slots(node):
-                if not world.unserved_keys.may_keep(node, slot):
+            has_database = len(server.keyspace) > len(database_of(node))
+            for slot in (*database_of(node).occupied_slots(), *[HOME_SLOT] * has_database):
+                if not owns(node, slot):
                     yield f"{node} has keys of slot {slot}, which it does not own"
         elif (primary := world.source_of(node)) is None or not is_in_sync(node, primary):
             yield f"{node} does not follow its primary"

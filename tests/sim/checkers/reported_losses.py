@@ -112,17 +112,11 @@ class LossesAreReported(Checker):
         self.world.counts["reported losses"] += len(alarms)
         foreign = self._from_former_shards.get(node, set())
         foreign -= appends_of(node)
-        own = sorted(set(lost) - foreign - self._still_to_come(node, source))
+        own = [append for append in lost if append not in foreign]
         if own and not alarms:
             raise Violation(f"{node} silently discards {len(own)} acknowledged writes, such as {own[0]}")
         if alarms and not lost and self._contains(node, sync.last_write):
             raise Violation(f"a false alarm: {source} has all writes of {node}, but {alarms[0].text}")
-
-    def _still_to_come(self, node: Node, source: Node) -> set[Append]:
-        """The writes that follow the snapshot in its stream. A replica may join a save that began earlier."""
-        ours, theirs = node.server.replication.history, source.server.replication.history
-        is_ahead = source.is_alive and theirs.replid == ours.replid and theirs.offset > ours.offset
-        return appends_of(source) - appends_of(node) if is_ahead else set()
 
     def _was_acknowledged(self, append: Append) -> bool:
         """The keys of a slot that has moved may be on another shard."""

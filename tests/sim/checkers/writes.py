@@ -5,8 +5,8 @@ default mode, this module must have seen that very write disappear, in one of th
 
 - A primary restarted from files that lack it. `restarts.py` checks what the files must hold.
 - A primary was replaced by a replica that lacks it, and then copied its successor. Or it was elected again
-  before that, but the write's slot had moved away. Or it stayed a primary of other slots, and the write
-  is in a kept copy, or a repair kept its successor's value of the key and set its own aside.
+  before that, but the write's slot had moved away. Or it stayed a primary of other slots, and a repair kept
+  its successor's value of the key, and set its own aside.
 - The source of a key-by-key migration failed over or restarted, and its open slot reverted to an earlier
   state. Keys then exist on both sides, and the repair keeps one value.
 
@@ -196,12 +196,11 @@ class WritesSurvive(Checker):
         self.review()
 
     def _find_overwritten_writes(self, node: Node) -> None:
-        """Excuse the writes that a replaced primary had alone, if they are kept or set aside."""
+        """Excuse the writes that a replaced primary had alone, if a repair has set their key aside."""
         held = set().union(*map(appends_of, self.world.alive))
         set_aside = {(name, saved) for name, saved in held if name.startswith(PREFIX.encode())}
         for key, value in self._unreplicated[node] - appends_of(node):
-            is_kept = (key, value) in self.world.unserved_keys.kept
-            if is_kept or any(name.endswith(b":" + key) and saved == value for name, saved in set_aside):
+            if any(name.endswith(b":" + key) and saved == value for name, saved in set_aside):
                 self._excused[self.world.lineages.of(node)][key, value] = "failover"
 
     def _record_drop(self, node: Node, cause: str, held: set[Append]) -> None:

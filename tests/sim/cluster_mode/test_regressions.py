@@ -6,7 +6,6 @@ from itertools import count
 
 import pytest
 
-from tests.sim.failover.restarts import kept_key_counts
 from tests.sim.harness.runs import cpu_limit
 from tests.sim.nodes.cluster import Cluster, tag_of
 
@@ -332,7 +331,7 @@ def test_a_power_failure_brings_no_migrated_key_back_to_a_replica():
     assert not len(replica.server.keyspace)
 
 
-def test_a_successor_moves_the_moved_keys_of_its_old_snapshot_to_a_kept_copy():
+def test_a_successor_keeps_but_does_not_serve_the_moved_keys_of_its_old_snapshot():
     cluster = Cluster(0, (1, 0), save=((3600, 1),))
     (source, replica), (target,) = cluster.shards
     cluster.run(500)
@@ -350,6 +349,8 @@ def test_a_successor_moves_the_moved_keys_of_its_old_snapshot_to_a_kept_copy():
     replica.start()
     cluster.ask(replica, "CLUSTER", "FAILOVER", "TAKEOVER")
     cluster.run(5000)
-    assert kept_key_counts(replica) == [1]
+    assert len(replica.server.keyspace) == 1
     assert "MOVED" in str(cluster.ask_all(replica, [("GET", KEY)]))
+    cluster.ask(replica, "TRIMSLOTS", "RANGES", 1, 0, 0)
+    cluster.run(200)
     assert not len(replica.server.keyspace) and cluster.ask(target, "GET", KEY) == "new"

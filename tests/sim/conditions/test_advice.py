@@ -99,8 +99,8 @@ def test_stray_keys_reach_their_owner():
     finding, _ = diagnosed(cluster, "stray-keys")
     (problem,) = run_tool(cluster, "check", "--search-multiple-owners")[1]["problems"]
     assert cluster.ask(cluster.target, "CLUSTER", "GETKEYSINSLOT", 0, 9) == [move.KEY]
-    assert problem["command"] == finding["command"]
-    assert run_line(cluster, problem["command"]) == 0
+    assert f"{problem['command']} --force" in finding["advice"]
+    assert run_line(cluster, f"{problem['command']} --force") == 0
     assert_cured(cluster, move.KEY, "value")
 
 

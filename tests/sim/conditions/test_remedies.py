@@ -22,8 +22,7 @@ from tests.sim.failover.stalled_candidate import win_with_the_only_vote
 from tests.sim.failover.unfit_primary import ENDLESS, break_nodes_conf, fill_disks, logged, run_script, start
 from tests.sim.layout_runs import old_volumes
 from tests.sim.layout_runs.fleet import Fleet
-from tests.sim.layout_runs.scenarios import LONG_MS, give_up_shard, three_shards
-from tests.sim.migration.missed_imports import fill_the_places_for_copies
+from tests.sim.layout_runs.scenarios import three_shards, without_successor
 from tests.sim.nodes.cluster import Cluster, tag_of
 from tests.sim.nodes.gray_faults import crash_in_a_loop, hang_disk
 from tests.sim.nodes.node import BUS_PORT, PORT
@@ -108,14 +107,10 @@ def node_that_has_left():
 
 @provokes("forgotten", "catching-up")
 def primary_that_has_missed_its_drain():
-    fleet = three_shards(cluster_shared_state=True, replica_kept_copies=1)
-    _, node = give_up_shard(fleet)
-    fill_the_places_for_copies(node)
-    node.start()
-    fleet.run(2 * LONG_MS)
+    fleet = three_shards(cluster_shared_state=True)
+    node = without_successor(fleet)
     assert "shoal fix" not in str(why(fleet, node))
-    yield fleet, node
-    del node.storage.files["dump.rdb.kept-1"]
+    obey(fleet, node, (yield fleet, node))
 
 
 @provokes("empty-primary")
@@ -459,7 +454,7 @@ def candidate_that_has_won_unheard():
     cluster.run_until(lambda: primary.view.state_ok, "it serves")
 
 
-@provokes("stray-keys", advice="--search-multiple-owners")
+@provokes("stray-keys", advice="TRIMSLOTS RANGES 1 16000 16383")
 def keys_in_slots_of_another_shard():
     cluster, node = start(0, (0,))
     owner = cluster.owner_of(16383)
@@ -471,7 +466,7 @@ def keys_in_slots_of_another_shard():
         cluster.ask(node, "CLUSTER", "SETSLOT", slot, "STABLE")
     yield cluster, node
     run_remedy(cluster, node)
-    assert cluster.ask(cluster.owner_of(16383), "GET", tag_of(16383)) == "stale"
+    assert cluster.ask(node, "KEYS", "*") == [KEY]
 
 
 def test_each_reason_has_a_scenario():

@@ -1,4 +1,4 @@
-"""A node that was away while its slots moved moves its keys to a kept copy."""
+"""A node that was away while its slots moved keeps its keys only if they may be the only copies."""
 
 from __future__ import annotations
 
@@ -6,6 +6,8 @@ from copy import copy
 
 import pytest
 
+from shoal.cluster.slot_owners import drain_gossip
+from shoal.cluster.state import drain_records
 from tests.sim.durable.durable_shard import cut_replication
 from tests.sim.failover.restarts import fill, kept_key_counts, lose_data_files, restart_empty_and_serve, stop
 from tests.sim.migration.move import Move
@@ -64,8 +66,17 @@ def test_a_node_deletes_its_keys_even_if_the_drained_node_is_gone(absent, by_key
     drain.bring_back()
     assert drain.away.view.myself.primary.id == drain.target.id
     assert not len(drain.away.server.keyspace)
-    assert kept_key_counts(drain.away) == [len(KEYS)]
+    assert not drain.away.server.replication.last_copy.files
     assert drain.away.server.replication.lost_writes.last_report is None
+
+
+def test_the_record_is_dropped_when_the_shard_has_slots_again():
+    drain = Drain(cluster_allow_replica_migration=False)
+    drain.move_and_delete(2)
+    drain.bring_back()
+    assert all(node.view.drains for node in drain.alive)
+    drain.ask(drain.target, "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", 0, 1, "NODE", drain.source.id)
+    drain.run_until(lambda: not any(node.view.drains for node in drain.alive), "the record is dropped")
 
 
 def add_slot_by_hand(cluster: Cluster, primary: Node) -> None:
@@ -77,6 +88,7 @@ def add_slot_by_hand(cluster: Cluster, primary: Node) -> None:
 
 
 def test_keys_that_a_drained_shard_got_later_are_kept_if_their_slot_is_taken_by_force():
+    """The record of the drain applies to them too, because the shard's epoch is the same."""
     drain = Drain(cluster_allow_replica_migration=False)
     primary, replica, target = drain.source, drain.away, drain.target
     drain.bring_back()
@@ -112,7 +124,8 @@ def test_a_drained_primary_takes_no_slot_from_an_owner_that_it_does_not_know_of(
     assert drain.owner_of(0) is drain.target
 
 
-def test_a_replica_with_a_migration_that_has_ended_before_the_drain_serves_no_key():
+def test_a_replica_is_not_elected_for_a_migration_that_has_ended_before_the_drain():
+    """It would then be a primary with the other slot's outdated key, which a repair brings back."""
     cluster = Move(
         (1, 0, 0), slot_counts=(11, 8000, 8373), appendonly=True, cluster_allow_replica_migration=False
     )
@@ -130,9 +143,7 @@ def test_a_replica_with_a_migration_that_has_ended_before_the_drain_serves_no_ke
     replica.start()
     cluster.run(15_000)
     assert replica.view.myself.is_replica
-    cluster.ask(replica, "CLUSTER", "FAILOVER", "TAKEOVER")
-    cluster.run(5000)
-    assert (len(replica.server.keyspace), sum(kept_key_counts(replica))) == (0, 2)
+    assert not replica.view.handoffs
 
 
 def test_a_node_that_was_forgotten_before_the_drain_deletes_its_keys():
@@ -146,7 +157,27 @@ def test_a_node_that_was_forgotten_before_the_drain_deletes_its_keys():
     drain.run(3000)
     assert drain.away.view.myself.primary.id == drain.target.id
     assert not len(drain.away.server.keyspace)
-    assert kept_key_counts(drain.away) == [len(KEYS)]
+    assert not kept_key_counts(drain.away)
+
+
+def test_only_the_latest_records_are_kept_if_no_node_needs_them():
+    cluster = Cluster(1, (0, 0))
+    sender, receiver = cluster.nodes
+    records = [drain_records.Drain(f"{epoch:040x}", epoch, "a" * 100) for epoch in range(100, 200)]
+    sender.view.drains = drain_records.Drains(records)
+    receiver.kill()
+    receiver.start()
+    cluster.run(3000)
+    count = drain_gossip.MAX_RETAINED_BYTES // len(f"{records[0]}+")
+    assert sender.view.drains == receiver.view.drains == tuple(records[:count])
+    newest = drain_records.Drain("0" * 40, 1, "a" * 100)
+    sender.view.drains = drain_records.Drains([newest, *sender.view.drains])
+    receiver.kill()
+    receiver.start()
+    cluster.run(3000)
+    assert sender.view.drains == receiver.view.drains == (newest, *records[: count - 1])
+    cluster.ask(receiver, "CLUSTER", "RESET")
+    assert not receiver.view.drains
 
 
 def test_the_deleted_keys_do_not_return_from_the_files_of_a_node_that_stays_a_primary():
@@ -170,7 +201,7 @@ def test_after_a_partial_drain_the_old_primary_keeps_no_key_and_no_mark():
     assert not drain.away.view.importing
 
 
-def test_keys_whose_slots_were_taken_by_force_are_kept_despite_an_earlier_failover():
+def test_keys_whose_slots_were_taken_by_force_are_restored_despite_an_earlier_failover():
     drain = Drain()
     drain.source.kill()
     drain.ask(drain.target, "CLUSTER", "BUMPEPOCH")
@@ -179,9 +210,8 @@ def test_keys_whose_slots_were_taken_by_force_are_kept_despite_an_earlier_failov
     drain.bring_back()
     drain.forget(drain.source)
     drain.nodes.remove(drain.source)
-    assert run_tool(drain, "fix", "--yes")[0] == 0
-    assert [drain.ask(drain.owner_of(slot), "GET", key) for slot, key in enumerate(KEYS)] == [None, None]
-    assert kept_key_counts(drain.away) == [len(KEYS)]
+    assert run_tool(drain, "fix", "--yes", "--force")[0] == 0
+    assert [drain.ask(drain.owner_of(slot), "GET", key) for slot, key in enumerate(KEYS)] == ["old", "old"]
 
 
 def drain_into(cluster: Cluster, source: Node, target: Node) -> None:
@@ -193,10 +223,12 @@ def drain_into(cluster: Cluster, source: Node, target: Node) -> None:
 
 
 def assert_kept_and_reported(cluster: Cluster, node: Node, keys: int) -> None:
-    cluster.run_until(lambda: not node.server.keyspace.slots_with_keys(1), "it removes its keys")
+    report = f"discards all its keys ({keys})"
+    assert not node.server.keyspace.databases[0].count_belonging(0)
     assert kept_key_counts(node) == [keys]
-    assert f"has kept its {keys} keys" in str(run_tool(cluster, "events")[1])
-    assert "dump.rdb.kept-1 has slot" in str(run_tool(cluster, "why cluster")[1])
+    assert sum(report in line for line in cluster.log) == 1
+    assert report in str(run_tool(cluster, "events")[1])
+    assert report in str(run_tool(cluster, "why cluster")[1])
 
 
 def drained_without_data(absent: int, **directives: object) -> Drain:
@@ -277,6 +309,34 @@ def test_a_drain_does_not_concern_the_keys_that_a_new_replica_has_from_its_earli
     assert replica.server.replication.lost_writes.last_report is None
 
 
+def move_without_keys(cluster: Cluster, slot: int, source: Node, target: Node) -> None:
+    cluster.ask(target, "CLUSTER", "SETSLOT", slot, "IMPORTING", source.id)
+    cluster.ask(source, "CLUSTER", "SETSLOT", slot, "MIGRATING", target.id)
+    cluster.ask(target, "CLUSTER", "SETSLOT", slot, "NODE", target.id)
+    cluster.run(1000)
+
+
+def test_a_new_replica_keeps_a_copy_of_its_earlier_keys_if_a_third_shard_has_their_slot():
+    cluster = Cluster(1, (1, 0, 0, 0), (2, 1, 8000, 8381), appendonly=True)
+    (earlier, replica), (source,), (target,), _ = cluster.shards
+    fill(cluster, earlier, 0, 10)
+    fill(cluster, target, 3, 50)  # so that a full sync would not look like a loss
+    cluster.run(1500)
+    cluster.ask(source, "CONFIG", "SET", "repl-diskless-sync-delay", 60)
+    cluster.ask(replica, "CLUSTER", "REPLICATE", source.id)
+    cluster.run(200)
+    restart_empty_and_serve(cluster, earlier)
+    move_without_keys(cluster, 0, earlier, source)
+    stop(cluster, replica)
+    for slot in (0, 2):
+        move_without_keys(cluster, slot, source, target)
+    stop(cluster, source)
+    replica.start()
+    cluster.run(8000)
+    assert replica.view.myself.primary.id == target.id
+    assert kept_key_counts(replica) == [10]
+
+
 def test_a_replica_saves_no_second_copy_for_its_full_sync_with_an_empty_target():
     drain = drained_without_data(absent=1)
     drain.ask(drain.target, "FLUSHALL")
@@ -306,28 +366,20 @@ def test_a_node_keeps_its_keys_until_it_can_save_them(absent):
     files["dump.rdb.kept-1"] = copy(files["nodes.conf"])
     drain.bring_back()
     assert drain.away.server.keyspace.databases[0].count_belonging(0) == 1
-    assert "cannot-keep-copy" in str(run_tool(drain, "why cluster")[1])
+    assert sum("It does not delete them" in line for line in drain.log) == 1
     del drain.away.storage.files["dump.rdb.kept-1"]
     drain.run(10_000)
     assert_kept_and_reported(drain, drain.away, len(KEYS))
 
 
-@pytest.mark.parametrize("restarts", [False, True], ids=["running", "restarted before its sync"])
-def test_a_planned_drain_causes_no_copy_and_no_warning(restarts):
-    drain = Drain()
-    drain.bring_back()
-    drain.ask(
-        drain.target, "CONFIG", "SET", "repl-diskless-sync-delay", 3, "repl-diskless-sync-max-replicas", 0
-    )
+@pytest.mark.parametrize("absent", [0, 1], ids=["primary", "replica"])
+def test_a_planned_drain_causes_no_copy_and_no_warning(absent):
+    drain = Drain(absent=absent)
     drain_into(drain, drain.source, drain.target)
-    for node in drain.shards[0] if restarts else ():
-        drain.stop(node)
-        node.start()
-    drain.run(6000)
-    for node in drain.shards[0]:
-        assert len(node.server.keyspace) == len(drain.target.server.keyspace)
-        assert not kept_key_counts(node)
-        assert node.server.replication.lost_writes.last_report is None
+    drain.bring_back()
+    assert drain.away.view.myself.primary.id == drain.target.id
+    assert not kept_key_counts(drain.away)
+    assert drain.away.server.replication.lost_writes.last_report is None
 
 
 def test_a_replica_that_has_just_joined_the_drained_shard_reports_no_loss():
@@ -364,6 +416,7 @@ def test_following_the_drained_node_to_its_new_shard_is_no_loss(absent):
     promote_in_its_new_shard(drain)
     drain.bring_back()
     assert len(drain.away.server.keyspace) == len(drain.source.server.keyspace)
+    assert not kept_key_counts(drain.away)
     assert drain.away.server.replication.lost_writes.last_report is None
 
 

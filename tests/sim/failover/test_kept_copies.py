@@ -114,22 +114,14 @@ def test_restarts_that_change_the_replication_ids_leave_no_copy(files):
     assert kept_key_counts(replica) == [] and cluster.ask(replica, "DBSIZE") == 1
 
 
-@pytest.mark.parametrize(
-    ("is_shard_down", "other_keys", "kept"), [(True, 0, [10]), (True, 5, []), (False, 0, [])]
-)
-def test_a_replica_that_changes_shards_keeps_a_copy_only_if_most_keys_may_be_lost(
-    is_shard_down, other_keys, kept
-):
-    cluster, primary, replica = shard_with_keys()
+@pytest.mark.parametrize(("other_keys", "kept"), [(0, [10]), (5, [])])
+def test_a_replica_that_changes_shards_keeps_a_copy_only_if_most_keys_go(other_keys, kept):
+    cluster, _, replica = shard_with_keys()
     other = cluster.shards[1][0]
     if other_keys:
         fill(cluster, other, next(iter(other.view.myself.slots())), other_keys)
-    if is_shard_down:
-        cluster.ask(replica, "CONFIG", "SET", "cluster-replica-no-failover", "yes")
-        primary.kill()
-        cluster.run_until(lambda: replica.view.nodes[primary.id].is_failing, "the primary fails")
     cluster.ask(replica, "CLUSTER", "REPLICATE", other.id)
-    cluster.run_until(lambda: len(replica.server.keyspace) == other_keys, "the replica has synced")
+    wait_for_sync(cluster, other, replica)
     assert kept_key_counts(replica) == kept
 
 

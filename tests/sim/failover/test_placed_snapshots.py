@@ -50,7 +50,7 @@ def test_a_node_that_follows_another_keeps_it_once(files, index, is_clean):
     assert kept_key_counts(node) == [10] and cluster.ask(node, "DBSIZE") == 9
     assert any("kept in dump.rdb.kept-1" in line and "shoal restore" in line for line in cluster.log)
     finding = why(cluster, node)["kept-copy"]
-    assert "put into its folder" in finding["evidence"][-1] and "shoal restore" in finding["advice"]
+    assert "put into its folder" in finding["evidence"][0] and "shoal restore" in finding["advice"]
     node.kill()
     node.start()
     settle(cluster)

@@ -44,7 +44,6 @@ class Bug:
     trial: Callable[[int], Any] | None
     """For a bug that a preset finds: the trial for each seed."""
     lasting_fault: str
-    forced: str
     first_seed: int
     """The search tries this one first. If it stops exposing the bug, the search only takes longer."""
 
@@ -84,7 +83,6 @@ def bug(
     operation: str = "",
     story: str = "",
     lasting_fault: str = "",
-    forced: str = "",
     needs: Callable[[Options], object] = lambda options: True,
     feature: str = "",
     trial: Callable[[int], Any] | None = None,
@@ -107,7 +105,6 @@ def bug(
             tuple(feature.split()),
             trial,
             lasting_fault,
-            forced,
             first_seed,
         )
         return plant

@@ -18,7 +18,6 @@ FULL_SHARE = 0.25
 SMALL_SHARE = 0.25
 EXTRA_SHARE = 0.1
 LIVENESS_SHARE = 0.3
-FORCED_SHARE = 0.3
 SINGLE_SHARE = 0.7
 """Of the clusters with one shard."""
 LOSS_SHARE, STORY_SHARE = 0.5, 0.4
@@ -86,8 +85,6 @@ DISASTERS: dict[str, Callable[[Options], int]] = {
 }
 """Methods of `Disaster`."""
 LASTING_FAULTS = GRAY_FAILURES | DISASTERS
-FORCED_EPISODES = ("slot_without_keys", "takeover_in_migration", "takeover_after_migration", "forgotten_node")
-"""Methods of `ForcedCommands`."""
 LAYOUTS = tuple(Layout(*each) for each in [*[(1, 2), (2, 1), (3, 1)] * 3, (2, 2), (1, 3)])
 ALL = frozenset(["durable", "layout", "shared", "plain", "migrations", "volumes", "impatient"])
 SMALL_SHAPES = (
@@ -134,8 +131,6 @@ class Options:
     story: str = ""
     lasting_fault: str = ""
     """That of the liveness phase, if the run has one."""
-    forced: str = ""
-    """The episode of forced commands, if the run has one."""
     ticks_per_timeout: int = TICKS_PER_TIMEOUT
     layouts: tuple[Layout, ...] = ()
     """Those that the operator chooses from."""
@@ -267,13 +262,6 @@ def with_lasting_fault(options: Options, seed: int, share: float, kind: str = ""
     rng = Random(f"lasting fault {seed}")
     (drawn,) = rng.choices(list(LASTING_FAULTS), [weigh(options) for weigh in LASTING_FAULTS.values()])
     return replace(options, lasting_fault=drawn) if rng.random() < share else options
-
-
-def with_forced_commands(options: Options, seed: int, share: float, episode: str = "") -> Options:
-    """Give a share of the seeds an episode of forced commands. With `episode`, each seed gets that one."""
-    rng = Random(f"forced {seed}")
-    drawn = rng.choice(FORCED_EPISODES) if rng.random() < share else ""
-    return replace(options, forced=episode or drawn)
 
 
 def without_other_faults(options: Options) -> Options:

@@ -16,7 +16,7 @@ from shoal.cluster.membership import failure_detection
 from shoal.cluster.replacement import vacancies
 from shoal.cluster.settings import ClusterSettings
 from shoal.cluster.slot_owners import claim_order, epochs, old_files, open_slots, own_role, ownership
-from shoal.cluster.state import removal
+from shoal.cluster.slot_sets import slots_of
 from shoal.cluster.state.markers import Persistence
 from shoal.cluster.state.unsaved import Unsaved
 from shoal.cluster.state.view import ClusterView
@@ -236,11 +236,17 @@ def delete_foreign_keys_at_start(patch: MonkeyPatch) -> None:
     patch.setattr(ownership, "reconcile_with_dataset", delete_keys)
 
 
-@bug("lost:|last copy:", fault="pause", operation="reshard_by_key", first_seed=99)
+@bug("lost:", fault="pause", operation="reshard_by_key", first_seed=4)
 def let_concurrent_reshards_race(patch: MonkeyPatch) -> None:
     """The greater epoch always wins a slot, and the loser deletes its keys."""
+
+    def delete_keys(context, owner, lost):
+        if context.myself.is_primary:
+            for slot in slots_of(lost):
+                _delete_slot(slot)
+
     patch.setattr(open_slots, "adjust_for_migration", lambda context, claimant, contested, won: won)
-    remove_keys_without_a_kept_copy(patch)
+    patch.setattr(open_slots, "keep_lost_keys", delete_keys)
 
 
 @bug("lost:", operation="reshard_by_key", needs=lambda options: options.script_share, first_seed=4)
@@ -258,24 +264,10 @@ def _delete_slot(slot: int) -> None:
         server.propagation.record_deletion(0, *sorted(keys))
 
 
-# Keys that are not served
-
-
-@bug("last copy:", forced="slot_without_keys", first_seed=1)
-def remove_keys_without_a_kept_copy(patch: MonkeyPatch) -> None:
-    genuine = removal.find_removal
-    patch.setattr(removal, "find_removal", lambda holdings: genuine(holdings)._replace(to_keep=0))
-
-
-@bug("stuck|converge", operation="reshard_atomically")
-def remove_nothing(patch: MonkeyPatch) -> None:
-    patch.setattr(removal, "find_removal", lambda holdings: removal.Removal())
-
-
 # Atomic migrations
 
 
-@bug("lost:|last copy:", operation="reshard_atomically")
+@bug("lost:", operation="reshard_atomically")
 def drop_writes_during_a_migration(patch: MonkeyPatch) -> None:
     patch.setattr(Exporter, "collect", _do_nothing)
 
@@ -514,7 +506,7 @@ def let_all_nodes_vote_in_a_large_cluster(patch: MonkeyPatch) -> None:
     fault="isolation",
     operation="fail_over",
     cluster_durable_replicas=1,
-    first_seed=96,
+    first_seed=83,
 )
 def confirm_without_a_replica(patch: MonkeyPatch) -> None:
     """The primary takes its own marker for an acknowledgment."""

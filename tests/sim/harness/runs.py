@@ -22,11 +22,9 @@ from tests.sim.harness.options import (
     ALL,
     DEFAULT_SECONDS,
     EXTRA_SHARE,
-    FORCED_SHARE,
     LIVENESS_SHARE,
     Options,
     draw_options,
-    with_forced_commands,
     with_lasting_fault,
     with_story,
     without_other_faults,
@@ -77,7 +75,6 @@ class Settings:
     preset: str = ""
     only: str = ""
     lasting_fault: str = ""
-    forced: str = ""
 
     @property
     def planted(self) -> Bug | None:
@@ -94,8 +91,6 @@ class Settings:
         options = with_story(options, self.story) if self.story else options
         options = replace(options, counts_copies=not bug or "too few copies" in bug.violation)
         options = self._add_liveness(options, seed)
-        share = 0 if bug or "fresh" in self.features else FORCED_SHARE
-        options = with_forced_commands(options, seed, share, self.forced or (bug.forced if bug else ""))
         return bug.focus(options) if self.is_focused else options
 
     def _add_liveness(self, options: Options, seed: int) -> Options:
@@ -118,7 +113,6 @@ class Settings:
             "".join(f" --{name}" for name in self.features)
             + f" --story {self.story}" * bool(self.story)
             + f" --lasting {self.lasting_fault}" * bool(self.lasting_fault)
-            + f" --forced {self.forced}" * bool(self.forced)
             + f" --plant {self.bug}" * bool(self.bug)
             + f" --preset {self.preset}" * bool(self.preset)
             + f" --only {self.only}" * bool(self.only)

@@ -27,7 +27,6 @@ from shoal.node.server.state.effects import MigrateKeys, RoleChanged
 from tests.sim.actors.clients import BUSY_SLOTS, TAG_OF, Clients
 from tests.sim.actors.faults import Faults
 from tests.sim.actors.filler import FullNodes
-from tests.sim.actors.forced_commands import ForcedCommands
 from tests.sim.actors.loss_budget import LossBudget
 from tests.sim.actors.operator import Operator
 from tests.sim.actors.provider import Provider, layout_of
@@ -45,13 +44,13 @@ from tests.sim.checkers.last_copies import LastCopiesSurvive
 from tests.sim.checkers.lineage import CandidatesHaveTheData, Lineages, MigrationsFollowTheData
 from tests.sim.checkers.manual_failover import ManualFailoverLosesNothing
 from tests.sim.checkers.migrated_keys import MigratedKeysAreReplicated
+from tests.sim.checkers.missed_migrations import MissedMigrations
 from tests.sim.checkers.record_floor import FloorSparesOpenHandoffs
 from tests.sim.checkers.redundancy import ConfirmedWritesKeepTheirCopies, ReplacementsComeFirst
 from tests.sim.checkers.replicas import OpenSlotsSurviveFailovers, check_replicas
 from tests.sim.checkers.reported_losses import LossesAreReported
 from tests.sim.checkers.restarts import CompleteNodesForgetNothing, EmptyPrimariesWait, RestartsKeepData
 from tests.sim.checkers.shared_names import SharedNames
-from tests.sim.checkers.unserved_keys import UnservedKeys
 from tests.sim.checkers.views import ViewsAreConsistent
 from tests.sim.checkers.voters import MajoritiesOverlap, VotersForgetNothing, VotesFollowTheList, wrong_voters
 from tests.sim.checkers.writes import WritesSurvive
@@ -89,7 +88,6 @@ class World(Cluster):
         self._forgotten: set[str] = set()
         self.faults = Faults(self, Random(f"{seed} faults"))
         self._liveness_rng = Random(f"{seed} liveness")
-        self._forced_rng = Random(f"{seed} forced")
         self.witnesses, self.spare = [], None
         if options.layout:
             for _ in range(options.layout.nodes + options.spares):
@@ -102,7 +100,6 @@ class World(Cluster):
         self.lineages, self.loss_budget, self.writes = Lineages(self), LossBudget(self), WritesSurvive(self)
         self.stories = Stories(self, Random(f"{seed} stories"))
         self.copies, self.jobs, self.last_copies = Copies(self), JobsSurvive(self), LastCopiesSurvive(self)
-        self.unserved_keys = UnservedKeys(self)
         self.availability = Availability(self, self.copies)
         self._migrated_keys = MigratedKeysAreReplicated(self)
         self._meter = CostMeter(self, options.tick_ms)
@@ -115,6 +112,7 @@ class World(Cluster):
             ManualFailoverLosesNothing(self),
             PrimariesWithAnAofAreAwaited(self),
             ViewsAreConsistent(self),
+            MissedMigrations(self),
             CandidatesHaveTheData(self),
             MigrationsFollowTheData(self),
             OpenSlotsSurviveFailovers(self),
@@ -122,7 +120,6 @@ class World(Cluster):
             CompleteNodesForgetNothing(self),
             EmptyPrimariesWait(self),
             self._migrated_keys,
-            self.unserved_keys,
             self.writes,
             self.copies,
             self.jobs,
@@ -139,10 +136,6 @@ class World(Cluster):
         if "cluster_shared_state" in options.directives:
             self.shared = SharedNames(self, Random(f"{seed} shared"))
             self._checkers.append(self.shared)
-        self._use_checkers(self._checkers)
-
-    def _use_checkers(self, checkers: list[Checker]) -> None:
-        self._checkers = checkers
         self._turn_checks = [
             each.turned for each in self._checkers if type(each).turned is not Checker.turned
         ]
@@ -279,15 +272,14 @@ class World(Cluster):
             self.counts["seeds with a single shard"] += self.options.is_single_shard
             if self.full_nodes is not None:
                 self.counts.update({"seeds at maxmemory": 1, "evicted keys": self.full_nodes.evicted})
-            self.unserved_keys.check_calm_period()
-            if self.options.forced:
-                ForcedCommands(self, self._forced_rng).run(self.options.forced)
             if self.options.lasting_fault in DISASTERS:
                 Disaster(self, self._liveness_rng).run(self.options.lasting_fault)
 
-    def stop_checkers(self, *remaining: Checker) -> None:
-        """Stop informing the safety checkers, except these, before an operator gives up data."""
-        self._use_checkers(list(remaining))
+    def stop_checkers(self) -> None:
+        """Stop informing the safety checkers, before an operator gives up data."""
+        self._checkers = []
+        self._turn_checks = []
+        self._bus_checkers = []
 
     def _require_rest(self) -> None:
         """A quiet cluster takes no step for its layout, and stops exchanging records."""
@@ -377,6 +369,14 @@ class World(Cluster):
         return problems or (wrong_voters(members) if self.options.is_small else [])
 
     # --- informing the checkers --------------------------------------------------------------------
+
+    def report_lost_proxy(self, node: Node) -> None:
+        for checker in self._checkers:
+            checker.lost_proxy(node)
+
+    def report_regained_proxy(self, node: Node) -> None:
+        for checker in self._checkers:
+            checker.regained_proxy(node)
 
     def _observers(self) -> list[tuple[object, str, object]]:
         install, connected = FullSyncReceiver.install, primary_link.PrimaryLink._connected

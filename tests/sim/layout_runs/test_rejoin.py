@@ -12,7 +12,6 @@ from tests.sim.layout_runs.scenarios import (
     three_shards,
     without_successor,
 )
-from tests.sim.migration.missed_imports import fill_the_places_for_copies
 from tests.sim.nodes.cluster import tag_of
 
 
@@ -25,11 +24,13 @@ def test_it_follows_its_successor_and_so_drops_its_keys():
     assert fleet.settle().shape() == [2, 2, 2]
 
 
-def test_without_a_successor_it_moves_its_keys_to_a_kept_copy_and_rejoins():
+def test_without_a_successor_it_stays_out_until_it_is_flushed():
     fleet = three_shards()
     primary = without_successor(fleet)
-    assert primary.id in fleet.owner_of(0).view.nodes
-    assert (fleet.ask(primary, "DBSIZE"), kept_key_counts(primary)) == (0, [1])
+    assert primary.id not in fleet.owner_of(0).view.nodes
+    assert "FLUSHALL" in fleet.info(primary)["cluster_layout_obstacle"]
+    assert fleet.ask(primary, "DBSIZE") == 1
+    fleet.ask(primary, "FLUSHALL")
     fleet.add()
     fleet.set_layout(Layout(2, 1))
     fleet.settle().set_layout(Layout(3, 1))
@@ -44,21 +45,27 @@ def test_it_deletes_its_keys_and_rejoins_even_if_its_drained_successor_is_gone()
     fleet.run(2 * LONG_MS)
     assert primary.id in fleet.owner_of(0).view.nodes
     assert fleet.ask(primary, "DBSIZE") == 0
-    assert kept_key_counts(primary) == [1]
+    assert not kept_key_counts(primary)
 
 
-def test_its_replica_does_not_bring_it_back_while_it_has_no_room_for_the_copy():
-    fleet = three_shards(replica_kept_copies=1)
+def test_its_replica_does_not_bring_it_back():
+    fleet = three_shards()
     replica, primary = give_up_shard(fleet)
-    fill_the_places_for_copies(primary)
     primary.start()
     replica.start()
     fleet.run(3 * LONG_MS)
     assert len(fleet.owner_of(0).view.nodes) == 4
-    assert "until its keys are in a kept copy" in fleet.info(primary)["cluster_layout_obstacle"]
     assert "as long as its primary does" in fleet.info(replica)["cluster_layout_obstacle"]
-    del primary.storage.files["dump.rdb.kept-1"]
+    fleet.ask(primary, "FLUSHALL")
     fleet.run_until(lambda: len(fleet.owner_of(0).view.nodes) == 6, "both rejoin")
+
+
+def test_an_operator_can_bring_it_back_with_its_keys():
+    fleet = three_shards()
+    primary = without_successor(fleet)
+    fleet.ask(fleet.owner_of(0), "CLUSTER", "MEET", *primary.address)
+    fleet.run_until(fleet.have_met, "it is a member")
+    assert (fleet.ask(primary, "DBSIZE"), list(primary.view.importing)) == (1, [0])
 
 
 def test_it_follows_its_successor_before_it_is_forgotten():

@@ -7,7 +7,6 @@ from copy import copy
 import pytest
 
 from shoal.cluster.state.handoff_state import Stage
-from tests.sim.failover.restarts import kept_key_counts
 from tests.sim.migration.move import KEY, Move
 from tests.sim.nodes.node import Node
 
@@ -34,19 +33,9 @@ def fill_the_places_for_copies(node: Node) -> None:
     node.storage.files["dump.rdb.kept-1"] = copy(node.storage.files["nodes.conf"])
 
 
-def assert_saves_key(move: Move, node: Node) -> None:
-    move.run_until(lambda: not (stages(node) or node.view.stray_bits), "it has removed the key")
-    assert kept_key_counts(node) == [1]
-    assert not node.server.keyspace.slots_with_keys(1)
-
-
 def assert_keeps_key(move: Move, replica: Node) -> None:
-    """The key is served if the node has its slot, and is in a kept copy otherwise."""
-    assert replica.server.is_primary
-    if replica.view.slot_owner[0] is not replica.view.myself:
-        assert_saves_key(move, replica)
-        return
     move.run_until(lambda: not stages(replica), "the handoff ends")
+    assert replica.server.is_primary
     assert move.ask(replica, "CLUSTER", "GETKEYSINSLOT", 0, 10) == [KEY]
 
 

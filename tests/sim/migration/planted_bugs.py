@@ -14,12 +14,10 @@ from shoal.node.dataset.snapshot import SnapshotIterator
 from shoal.node.server.cluster.migration.completion import Completion
 from shoal.node.server.cluster.migration.exporter import Exporter
 from shoal.node.server.cluster.migration.journal import Journal
-from shoal.node.server.cluster.migration.key_remover import KeyRemover
 from shoal.node.server.cluster.migration.slot_migrations import SlotMigrations
 from tests.sim.absences.trial import Absence
 from tests.sim.harness.bugs import bug
 from tests.sim.migration.trial import LAYOUTS, SOURCE, TARGET, Trial, find_steps
-from tests.sim.migration.unheard_claim import UnheardClaim
 
 
 def handoff_bug(
@@ -70,7 +68,7 @@ def always_refuse(patch: MonkeyPatch) -> None:
     patch.setattr(SlotMigrations, "refuse", lambda *args: True)
 
 
-@bug("a write is lost", trial=lambda seed: UnheardClaim())
+@handoff_bug("stuck|duplicated", 1, "restart", TARGET)
 def forget_records_at_restart(patch: MonkeyPatch) -> None:
     patch.setattr(config_file, "parse_handoffs", lambda text: ())
 
@@ -80,7 +78,7 @@ def keep_records_from_replicas(patch: MonkeyPatch) -> None:
     patch.setattr(Journal, "copy", lambda journal, text: None)
 
 
-@bug("too few copies", operation="reshard_atomically", feature="durable", first_seed=2)
+@handoff_bug("keys are duplicated", 5, "stalled-replication", SOURCE, b"ESTABLISH")
 def do_not_wait_for_replicas(patch: MonkeyPatch) -> None:
     patch.setattr(Journal, "_is_replicated", lambda *args: True)
 
@@ -113,13 +111,12 @@ def leave_a_database_behind(patch: MonkeyPatch) -> None:
 
 @handoff_bug("keys are lost", 8, "cancel", SOURCE)
 def trim_databases_by_their_keys(patch: MonkeyPatch) -> None:
-    delete = KeyRemover._delete
+    delete = Completion._delete_hidden
 
-    def delete_everywhere(remover, database, find):
-        slots = find().slots
-        yield from delete(remover, database, find)
-        for other in remover._context.keyspace.whole_databases:
+    def delete_everywhere(completion, database, slots):
+        yield from delete(completion, database, slots)
+        for other in completion._context.keyspace.whole_databases:
             for slot in slots_of(slots):
                 other.drop_from_slot(slot, 100)
 
-    patch.setattr(KeyRemover, "_delete", delete_everywhere)
+    patch.setattr(Completion, "_delete_hidden", delete_everywhere)

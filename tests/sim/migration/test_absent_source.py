@@ -1,9 +1,10 @@
-"""A source that has missed the target's claim holds nothing up, and keeps a copy when it returns."""
+"""A source that has missed the target's claim learns of it before the slots can move on."""
 
 from copy import copy
 
 import pytest
 
+from shoal.cluster.state.drain_records import Drain, Drains
 from tests.sim.conditions.asking import run_remedy
 from tests.sim.durable.durable_shard import SNAPSHOTS, shut_down
 from tests.sim.failover.restarts import fill, kept_key_counts, restart_empty_and_serve
@@ -27,17 +28,17 @@ def delete_key_without_source(replicas=(0, 0, 0), slot_counts=()):
 def test_a_returning_source_keeps_no_key_that_a_repair_could_bring_back(slot_counts):
     cluster, source, target, third = delete_key_without_source(slot_counts=slot_counts)
     move_on(cluster, target, third)
-    assert cluster.owner_of(0) is third
     source.start()
     cluster.run(4 * NODE_TIMEOUT_MS)
-    assert KEY not in cluster.ask(source, "KEYS", "*")
-    assert kept_key_counts(source) == [len((KEY, COUNTER))]
+    assert not len(source.server.keyspace)
+    move_on(cluster, target, third)
+    assert cluster.owner_of(0) is third
 
 
 @pytest.mark.parametrize(
     ("slot_counts", "commands"), [((), 2), (LAST_SLOTS, 1)], ids=["some slots", "its last slots"]
 )
-def test_the_commands_of_why_remove_a_source_that_is_gone(slot_counts, commands):
+def test_the_commands_of_why_end_the_wait_for_a_source_that_is_gone(slot_counts, commands):
     """The first command gives up the slots that it still has, if any. The last one removes it."""
     cluster, _, target, third = delete_key_without_source(slot_counts=slot_counts)
     for _ in range(commands):
@@ -50,7 +51,7 @@ def test_the_commands_of_why_remove_a_source_that_is_gone(slot_counts, commands)
 
 @pytest.mark.parametrize("slot_counts", [(), LAST_SLOTS], ids=["some slots", "its last slots"])
 @pytest.mark.parametrize("gives_up_slots", [False, True], ids=["forgotten", "removed"])
-def test_a_forgotten_source_removes_the_keys_of_just_the_slots_that_it_has_lost(gives_up_slots, slot_counts):
+def test_a_forgotten_source_deletes_just_the_keys_that_it_has_handed_over(gives_up_slots, slot_counts):
     cluster = Move((0, 0, 0), slot_counts=slot_counts, appendonly=True, cluster_require_full_coverage=False)
     source, target, third = (shard[0] for shard in cluster.shards)
     cluster.ask(cluster.owner_of(100), "SET", tag_of(100), "only copy")
@@ -70,9 +71,8 @@ def test_a_forgotten_source_removes_the_keys_of_just_the_slots_that_it_has_lost(
     cluster.run(4 * NODE_TIMEOUT_MS)
     assert run_tool(cluster, "fix", "--yes", "--force", first=target)[0] == 0
     assert cluster.ask(cluster.owner_of(0), "GET", KEY) is None
-    is_served = cluster.ask(cluster.owner_of(100), "GET", tag_of(100)) == "only copy"
-    assert is_served == bool(slot_counts or not gives_up_slots)
-    assert sum(kept_key_counts(source)) == len((KEY, COUNTER)) + (not is_served)
+    assert cluster.ask(cluster.owner_of(100), "GET", tag_of(100)) == "only copy"
+    assert kept_key_counts(source) == [len((KEY, COUNTER))]
 
 
 def forget(cluster, node):
@@ -81,7 +81,7 @@ def forget(cluster, node):
 
 
 @pytest.mark.parametrize("source_meets", [False, True])
-def test_a_forgotten_source_yields_to_an_owner_that_it_never_knew(source_meets):
+def test_a_forgotten_source_gets_the_receipt_from_an_owner_that_it_never_knew(source_meets):
     cluster, source, target, third = delete_key_without_source()
     forget(cluster, source)
     owner = cluster.add_node("10.0.9.1")
@@ -117,7 +117,7 @@ def test_a_forgotten_source_resumes_only_the_slots_that_its_lost_target_has_not_
     assert not source.view.handoffs
 
 
-def lose_target_after_its_claim(fate, slot_counts=(), **directives):
+def lose_target_after_its_receipt(fate, slot_counts=(), **directives):
     """Return the cluster, its source and its third node. The stopped source has the only copy of KEY."""
     directives |= {"cluster_require_full_coverage": False, "cluster_blacklist_ttl": 2}
     cluster = Move((0, 0, 0, 0), slot_counts=slot_counts, appendonly=True, **directives)
@@ -145,20 +145,13 @@ def bring_in(cluster, source, member):
 
 
 @pytest.mark.parametrize("slot_counts", [(), (10, 8000, 8000, 374)], ids=["some slots", "its last slots"])
-@pytest.mark.parametrize("fate", ["passes empty slots on", "loses its slots by force"])
-def test_a_returning_source_does_not_delete_the_only_copy(fate, slot_counts):
-    cluster, source, third = lose_target_after_its_claim(fate, slot_counts)
+@pytest.mark.parametrize("fate", ["passes empty slots on", "loses its slots by force", "stays down"])
+def test_a_receipt_does_not_delete_the_only_copy(fate, slot_counts):
+    cluster, source, third = lose_target_after_its_receipt(fate, slot_counts)
     bring_in(cluster, source, third)
     assert not source.server.keyspace.databases[0].count_belonging(0)
     assert kept_key_counts(source) == [len((KEY, COUNTER))]
     assert "dump.rdb.kept-1" in str(run_tool(cluster, "why cluster", first=third)[1])
-
-
-def test_a_returning_source_hides_its_keys_while_the_target_is_down():
-    cluster, source, third = lose_target_after_its_claim("stays down")
-    bring_in(cluster, source, third)
-    assert source.server.keyspace.databases[0].count_belonging(0) == len((KEY, COUNTER))
-    assert cluster.ask(source, "KEYS", "*") == [tag_of(100)]
 
 
 def test_a_serving_source_saves_its_keys_instead_of_following_the_owner_of_its_last_slots():
@@ -180,17 +173,19 @@ def test_a_serving_source_saves_its_keys_instead_of_following_the_owner_of_its_l
     cluster.ask(target, "CLUSTER", "MEET", *source.address)
     cluster.run(4 * NODE_TIMEOUT_MS)
     assert kept_key_counts(source) == [len((KEY, COUNTER))]
+    assert source.view.myself.shard_id in source.view.drains.shard_ids
 
 
-def test_a_returning_source_keeps_its_keys_until_it_can_save_them():
-    cluster, source, third = lose_target_after_its_claim("passes empty slots on", replica_kept_copies=1)
+def test_a_source_with_a_receipt_keeps_its_keys_until_it_can_save_them():
+    cluster, source, third = lose_target_after_its_receipt("passes empty slots on", replica_kept_copies=1)
     files = source.storage.files
     files["dump.rdb.kept-1"] = copy(files["nodes.conf"])
     bring_in(cluster, source, third)
     assert source.server.keyspace.databases[0].count_belonging(0) == len((KEY, COUNTER))
     assert cluster.ask(source, "GET", tag_of(100)) == "stays"
-    assert sum("They stay unreadable" in line for line in cluster.log) == 1
+    assert sum("It does not delete them" in line for line in cluster.log) == 1
     assert "cannot-keep-copy" in str(run_tool(cluster, "why cluster", first=third)[1])
+    assert "cannot save its keys aside" in cluster.status(source)["message"]
     del source.storage.files["dump.rdb.kept-1"]
     cluster.run(10_000)
     assert kept_key_counts(source) == [len((KEY, COUNTER))]
@@ -198,12 +193,42 @@ def test_a_returning_source_keeps_its_keys_until_it_can_save_them():
     assert "cannot-keep-copy" not in str(run_tool(cluster, "why cluster", first=third)[1])
 
 
+def test_newer_records_do_not_evict_the_receipt_of_a_source_that_has_yet_to_save_its_keys():
+    cluster, source, third = lose_target_after_its_receipt("passes empty slots on", replica_kept_copies=1)
+    files = source.storage.files
+    files["dump.rdb.kept-1"] = copy(files["nodes.conf"])
+    bring_in(cluster, source, third)
+    newer = (Drain(f"{epoch:040x}", epoch, "a" * 100) for epoch in range(100, 200))
+    source.view.drains = Drains([*newer, *source.view.drains])
+    cluster.run(4 * NODE_TIMEOUT_MS)
+    assert source.server.keyspace.databases[0].count_belonging(0) == len((KEY, COUNTER))
+
+
 def test_a_source_that_may_keep_no_copies_says_that_it_deletes_its_keys():
-    cluster, source, third = lose_target_after_its_claim("passes empty slots on", replica_kept_copies=0)
+    cluster, source, third = lose_target_after_its_receipt("passes empty slots on", replica_kept_copies=0)
     bring_in(cluster, source, third)
     assert not source.view.handoffs
     assert not kept_key_counts(source)
-    assert sum("and keeps no copy" in line for line in cluster.log) == 1
+    assert sum("deletes its keys of 10 slots" in line for line in cluster.log) == 1
+
+
+def test_a_source_reports_no_failure_if_its_lost_target_has_passed_all_slots_on():
+    """Its replica is down and not marked FAIL, so the source has to wait with the deletion."""
+    cluster = Move((1, 0, 0), appendonly=True, cluster_require_full_coverage=False, cluster_blacklist_ttl=2)
+    (source, replica), (target,), (third,) = cluster.shards
+    lose_source_after_grant(cluster, source, target, with_it=[replica])
+    cluster.forget(source, replica)
+    cluster.run(NODE_TIMEOUT_MS)
+    move_on(cluster, target, third)
+    target.kill()
+    source.start()
+    cluster.run(3 * NODE_TIMEOUT_MS)
+    forget(cluster, target)
+    cluster.ask(third, "CLUSTER", "MEET", *source.address)
+    cluster.run(4 * NODE_TIMEOUT_MS)
+    replica.start()
+    cluster.run(4 * NODE_TIMEOUT_MS)
+    assert cluster.status(source)["state"] == "success"
 
 
 def test_a_source_keeps_no_key_if_its_successor_has_finished_the_drain_and_is_down():
@@ -237,6 +262,13 @@ def test_a_target_that_has_all_slots_is_a_single_shard_without_waiting_for_the_s
     assert cluster.ask(cluster.target, "MSET", "a", 1, "b", 2) == "OK"
 
 
+def test_a_move_that_has_to_wait_for_the_source_names_it():
+    cluster, source, target, third = delete_key_without_source()
+    move_on(cluster, target, third)
+    cluster.run_until(lambda: cluster.status(target)["state"] == "failed", "it gives up", patience_ms=90_000)
+    assert f"its source {source.id}" in cluster.status(target)["message"]
+
+
 @pytest.mark.parametrize("leads_other_shard", [False, True])
 def test_a_returning_source_finishes_although_the_target_has_moved_to_another_shard(leads_other_shard):
     move = Move((0, 1, 0, 0, 0), appendonly=True, cluster_require_full_coverage=False)
@@ -255,4 +287,4 @@ def test_a_returning_source_finishes_although_the_target_has_moved_to_another_sh
     move.network.heal()
     move.run_until(lambda: not any(node.view.handoffs for node in move.nodes), "the migration ends")
     assert move.ask(successor, "GET", KEY) == "value"
-    move.run_until(lambda: not len(source.server.keyspace), "the source removes its copy")
+    assert not len(source.server.keyspace)

@@ -11,6 +11,7 @@ from shoal.node.server.state.context import NodeStopped
 from tests.sim.migration.database_move import HOME, IN_HOME, MOVING, STAYING, DatabaseMove
 from tests.sim.nodes.cluster import NODE_TIMEOUT_MS, Cluster, tag_of
 from tests.sim.nodes.links import WHOLE, HandedBack, Link
+from tests.sim.nodes.node import Node
 
 
 @pytest.mark.smoke
@@ -172,6 +173,25 @@ def test_a_replica_without_the_directive_keeps_a_database_from_moving(shard):
     move.restart(move.shards[shard][1], cluster_whole_databases=False, cluster_single_shard=True)
     move.start()
     move.assert_stayed("lacks cluster-whole-databases")
+
+
+def test_a_slot_that_is_taken_by_force_leaves_its_database_intact():
+    move = DatabaseMove()
+
+    def take(taker: Node, owner: Node) -> None:
+        setslot = "CLUSTER", "SETSLOT", HOME
+        move.ask_all(taker, [(*setslot, "IMPORTING", owner.id), (*setslot, "NODE", taker.id)])
+        move.run(3 * NODE_TIMEOUT_MS)
+        assert move.owner_of(HOME) is taker
+
+    take(move.target, move.source)
+    assert HOME in move.source.view.importing and isinstance(move.moving.ask("GET", "a"), HandedBack)
+    move.ask(move.source, "CLUSTER", "SETSLOT", HOME, "STABLE")
+    move.ask(move.target, "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", HOME, HOME, "NODE", move.source.id)
+    move.run(100)
+    assert "has keys in database 2" in move.status(move.target)["message"]
+    take(move.source, move.target)
+    assert move.moving.ask("GET", "a") == "moves"
 
 
 # --- key by key ----------------------------------------------------------------------------------------

@@ -15,7 +15,6 @@ from tests.sim.harness.bugs import bugs_of
 from tests.sim.harness.probes import probe
 from tests.sim.harness.runs import is_found
 from tests.sim.migration.trial import FAULTS, LAYOUTS, SOURCE, TARGET, Trial, find_steps, record_steps
-from tests.sim.migration.unheard_claim import UnheardClaim
 
 steps_from = cache(find_steps)
 
@@ -36,7 +35,7 @@ def test_a_fault_in_durable_mode_loses_no_write(fault):
 
 def test_a_replaced_target_may_lose_a_write_that_only_some_of_its_replicas_have_confirmed():
     """The drained source's replica joins the target and is elected, while the first one is cut off."""
-    trial = Trial(448347, "late-claim", 232)
+    trial = Trial(448347, "late-claim", 233)
     trial.run()
     assert any(0 < write.replicas < write.requested_replicas for write in trial.acknowledged)
 
@@ -82,10 +81,6 @@ def test_an_import_that_is_cancelled_before_the_source_hears_of_it_can_be_repeat
         return hits
 
     assert any(map(is_cancelled_early, range(11, 51)))
-
-
-def test_a_source_that_restarts_after_its_grant_takes_no_write():
-    UnheardClaim().run()
 
 
 def test_a_seed_determines_the_run():

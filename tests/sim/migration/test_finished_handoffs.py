@@ -11,7 +11,6 @@ from shoal.cluster.state.handoff_state import PAUSED_ON_SOURCE, Stage
 from tests.sim.failover.restarts import kept_key_counts
 from tests.sim.migration.missed_imports import (
     assert_keeps_key,
-    assert_saves_key,
     fill_the_places_for_copies,
     force_slots_on,
     let_migration_end,
@@ -223,7 +222,7 @@ def test_a_takeover_saves_the_keys_of_slots_that_were_forced_back_on_their_empty
     replica.start()
     move.run(3000)
     move.ask(replica, "CLUSTER", "FAILOVER", "TAKEOVER")
-    move.run_until(lambda: not (stages(replica) or replica.view.stray_bits), "the keys are removed")
+    move.run_until(lambda: not stages(replica), "the handoff ends")
     assert move.ask(move.source, "GET", KEY) is None
     assert kept_key_counts(replica) == [1]
 
@@ -248,19 +247,24 @@ def test_a_takeover_saves_that_import_although_a_late_packet_of_its_primary_has_
     assert kept_key_counts(replica) == [1]
 
 
-@pytest.mark.parametrize("directives", [{}, {"appendonly": False, "save": ()}], ids=["AOF", "cache"])
-def test_a_takeover_hides_such_an_import_until_it_can_save_it(directives):
-    move, replica = lose_both_primaries_behind_a_partition(replica_kept_copies=1, **directives)
+def test_a_takeover_leaves_such_an_import_as_stray_keys_if_it_cannot_save_it():
+    move, replica = lose_both_primaries_behind_a_partition(replica_kept_copies=1)
     fill_the_places_for_copies(replica)
     move.ask(replica, "CLUSTER", "FAILOVER", "TAKEOVER")
+    assert_keeps_key(move, replica)
+    assert sum("as stray keys" in line for line in move.log) == 1
+    move.run(1500)
+    assert not replica.server.replication.last_copy.blocks_discard
+    move.crash_and_restart(replica)
     move.run(3000)
-    if not directives:
-        move.crash_and_restart(replica)
-        move.run(3000)
-    assert len(replica.server.keyspace) == 1
-    assert move.ask(replica, "CLUSTER", "GETKEYSINSLOT", 0, 10) == []
-    del replica.storage.files["dump.rdb.kept-1"]
-    assert_saves_key(move, replica)
+    assert_keeps_key(move, replica)
+
+
+def test_a_cache_leaves_stray_keys_too_if_it_has_no_place_for_a_copy():
+    move, replica = lose_both_primaries_behind_a_partition(replica_kept_copies=1, appendonly=False, save=())
+    fill_the_places_for_copies(replica)
+    move.ask(replica, "CLUSTER", "FAILOVER", "TAKEOVER")
+    assert_keeps_key(move, replica)
 
 
 def test_a_takeover_saves_no_copy_of_an_import_that_it_owns():

@@ -6,7 +6,6 @@ import errno
 
 import pytest
 
-from shoal.node.persistence.codecs import BYTES_PER_COMMAND
 from shoal.node.server.cluster.migration.snapshots import Snapshots
 from tests.sim.checkers import Violation
 from tests.sim.migration.move import KEY, Move
@@ -78,21 +77,9 @@ def test_a_crash_loses_no_saved_key_and_duplicates_none(side, moment):
     crash(side, moment)
 
 
-def test_a_snapshot_from_just_before_the_end_of_the_values_costs_no_large_one():
-    move = saved_move()
-    large = "x" * BYTES_PER_COMMAND
-    move.ask_all(move.source, [("SET", KEY, large), ("CONFIG", "SET", "rdb-key-save-delay", 300_000)])
-    move.start()
-    move.run_until(lambda: len(move.target.server.keyspace), "the key arrives", every_ms=1)
-    move.run(100)
-    move.ask(move.target, "SAVE")
-    move.run_until(lambda: has_slots(move), "the claim", every_ms=1)
-    restart_and_check(move, [move.target], large)
-
-
 @pytest.mark.parametrize(("side", "violation"), [("target", "lost"), ("source", "duplicated")])
 def test_a_migration_that_waits_for_no_snapshot_is_found(monkeypatch, side, violation):
-    monkeypatch.setattr(Snapshots, "wait", lambda snapshots: iter(()))
+    monkeypatch.setattr(Snapshots, "_save", lambda snapshots: iter(()))
     with pytest.raises(Violation, match=violation):
         crash(side, "success")
 

@@ -135,14 +135,11 @@ class Trial:
         cluster.connect(asked).exchange([command], replies.append)
         # A machine that loses power does not close the connection.
         cluster.run_until(lambda: replies or not asked.is_alive, f"{asked} replies", every_ms=1)
-        cluster.run_until(self._is_over, "the migration ends")
+        cluster.run_until(
+            lambda: cluster.scheduler.now > self._fault_ends_ms and cluster.is_settled(), "the migration ends"
+        )
         for node in cluster.nodes:
             node.before_step = lambda node, step: None
-
-    def _is_over(self) -> bool:
-        cluster = self.cluster
-        is_removing = any(node.view.stray_bits for node in cluster.alive)
-        return cluster.scheduler.now > self._fault_ends_ms and cluster.is_settled() and not is_removing
 
     def _before_step(self, node: Node, step: object) -> None:
         if not isinstance(step, _INVISIBLE):

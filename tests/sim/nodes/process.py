@@ -18,6 +18,7 @@ from shoal.node.runtime.cluster_node import ClusterNodeRuntime
 from shoal.node.runtime.disk.aof import AppendOnlyFile
 from shoal.node.runtime.disk.aof_appender import CannotPersist
 from shoal.node.runtime.disk.aof_loader import LoadingFailed
+from shoal.node.runtime.disk.loading import load_at_startup
 from shoal.node.runtime.network.migrate_connections import MigrateConnections
 from shoal.node.runtime.network.primary_connection import PrimaryConnection
 from shoal.node.runtime.network.reactor import Reactor
@@ -334,7 +335,7 @@ class _StandaloneRuntime(_Simulated):
 
     async def start(self) -> None:
         self.server.begin_loading()
-        await self._load_files(None)
+        await load_at_startup(self.server, self.log, self.append_only, None)
         self._serve()
 
 
@@ -360,7 +361,7 @@ class _Runtime(_Simulated, ClusterNodeRuntime):
         server, saved = self.server, self.nodes_file.load()
         server.begin_loading()
         self._start_shared_state()
-        await self._load_files(saved)
+        await load_at_startup(server, self.log, self.append_only, saved)
         self._join_cluster(saved, [])
         self.peer_task_driver = PeerTaskDriver(
             server, self.finish_turn, self.nursery, _NO_TLS, self.append_only.appender, self.system

@@ -97,15 +97,6 @@ class Storage:
         for file in self.files.values():
             file.durable_size = len(file.data)
 
-    def durable_files(self) -> dict[str, File]:
-        """Return the files that every power failure would leave whole."""
-        return {
-            name: file
-            for name, file in self.files.items()
-            if file.durable_size == len(file.data)
-            and all(each.get(name) is file for each in self._unsynced_names)
-        }
-
     def erase(self, *, keep: Container[str] = ()) -> None:
         self.files = {name: file for name, file in self.files.items() if name in keep}
         self.write_back()

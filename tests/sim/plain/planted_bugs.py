@@ -36,7 +36,7 @@ def resend_after_a_broken_link(patch: MonkeyPatch) -> None:
     patch.setattr(Upstream, "close", close)
 
 
-@bug("^abandoned", fault="kill", feature="plain", first_seed=8)
+@bug("^abandoned", fault="kill", feature="plain", first_seed=4)
 def retry_for_a_client_that_has_gone(patch: MonkeyPatch) -> None:
     patch.setattr(ClientEof, "forbids_sending", False)
 

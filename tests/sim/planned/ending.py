@@ -9,7 +9,6 @@ from tests.sim.actors.reshard import needs_fix
 from tests.sim.checkers.convergence import check_structures, disagreements
 from tests.sim.checkers.datasets import database_of, is_in_sync, owns
 from tests.sim.nodes.node import Node
-from tests.sim.planned.absences import Absences
 from tests.sim.planned.cluster import PlannedCluster
 from tests.sim.planned.operations import Operator
 from tests.sim.planned.terminal import Terminal
@@ -24,18 +23,12 @@ class Ending:
     """The operator finishes interrupted operations, but forces nothing."""
 
     def __init__(
-        self,
-        cluster: PlannedCluster,
-        operator: Operator,
-        terminal: Terminal,
-        workload: Workload,
-        absences: Absences,
+        self, cluster: PlannedCluster, operator: Operator, terminal: Terminal, workload: Workload
     ) -> None:
         self._cluster = cluster
         self._operator = operator
         self._terminal = terminal
         self._workload = workload
-        self._absences = absences
         self._limit_ms = CONVERGE_BASE_MS + CONVERGE_TIMEOUTS * cluster.options.node_timeout_ms
 
     def run(self) -> Iterator[int]:
@@ -44,7 +37,6 @@ class Ending:
         yield from self._drain()
         yield from self._converge()
         self._require_no_keys()
-        self._require_no_kept_copies()
         check_structures(self._cluster.members)
 
     def _converge(self) -> Iterator[int]:
@@ -124,7 +116,6 @@ class Ending:
         for replica in [replica for node in cluster.removed for replica in cluster.replicas_of(node)]:
             for owner in owners[:1]:
                 cluster.record(f"{replica}: CLUSTER REPLICATE {owner}")
-                self._operator.moved.add(replica)
                 self._terminal.scripts.send(replica, "CLUSTER", "REPLICATE", owner.id)
 
     def _finish_additions(self) -> None:
@@ -150,8 +141,18 @@ class Ending:
     def _fix(self) -> None:
         primaries = self._cluster.primaries
         if needs_fix(primaries):
-            self._cluster.record("shoal fix --yes")
-            self._terminal.shoal(primaries[0], "fix", "--yes")
+            self._cluster.record("shoal fix --yes --force")
+            self._terminal.shoal(primaries[0], "fix", "--yes", "--force")
+        elif not disagreements(self._cluster.members) and not any(node.view.handoffs for node in primaries):
+            self._mark_stray_keys(primaries)
+
+    def _mark_stray_keys(self, primaries: list[Node]) -> None:
+        """Show `shoal fix` the slots of stray keys. `--search-multiple-owners` would be too slow."""
+        for node in primaries:
+            for slot in _stray_slots(node):
+                self._cluster.record(f"{node} has stray keys in slot {slot}")
+                owner = node.view.slot_owner[slot]
+                self._terminal.scripts.send(node, "CLUSTER", "SETSLOT", slot, "IMPORTING", owner.id)
 
     # --- the data ----------------------------------------------------------------------------------
 
@@ -185,14 +186,6 @@ class Ending:
         for node in self._cluster.members:
             if keys := [key for key in _keys_of(node) if not key.startswith(CONFLICT_PREFIX.encode())]:
                 self._cluster.fail(f"undone deletion: {node} still has {min(keys).decode()}")
-
-    def _require_no_kept_copies(self) -> None:
-        """CLUSTER REPLICATE forces a replica to give up its keys, so that one may keep them."""
-        for node in self._cluster.nodes:
-            if node not in self._operator.moved and (names := self._absences.needless_copies(node)):
-                self._cluster.fail(
-                    f"needless kept copy: {min(names)} on {node}, although nothing has crashed"
-                )
 
 
 def _keys_of(node: Node) -> list[bytes]:

@@ -55,8 +55,6 @@ class NotApplicable(Exception):  # noqa: N818
 
 class Operator:
     def __init__(self, cluster: PlannedCluster, rng: Random, terminal: Terminal, workload: Workload) -> None:
-        self.moved: set[Node] = set()
-        """The replicas that it has sent to another shard."""
         self._cluster = cluster
         self._rng = rng
         self._terminal = terminal
@@ -231,7 +229,6 @@ class Operator:
             raise NotApplicable
         replica, primary = self._rng.choice(moves)
         cluster.record(f"{describe(replica)}: CLUSTER REPLICATE {primary}")
-        self.moved.add(replica)
         self._terminal.scripts.send(replica, "CLUSTER", "REPLICATE", primary.id)
 
     def remove_node(self, nodes: Nodes) -> None:

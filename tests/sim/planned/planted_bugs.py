@@ -9,7 +9,6 @@ from pytest import MonkeyPatch
 from shoal.cli.repair.slot_repair import Repairer
 from shoal.cluster.failover import election, manual_failover
 from shoal.cluster.health import records
-from shoal.cluster.state import removal
 from shoal.cluster.state.positions import Order
 from shoal.node.runtime import drain
 from shoal.node.server.obligations import Obligations
@@ -49,17 +48,6 @@ def leave_slots_open(patch: MonkeyPatch) -> None:
         pass
 
     patch.setattr(Repairer, "execute", repair_nothing)
-
-
-@planned_bug("^needless kept copy", "reshard")
-def keep_a_copy_despite_proof(patch: MonkeyPatch) -> None:
-    genuine = removal.find_removal
-
-    def keep_all(holdings: removal.Holdings) -> removal.Removal:
-        found = genuine(holdings)
-        return found._replace(to_keep=found.slots)
-
-    patch.setattr(removal, "find_removal", keep_all)
 
 
 LOSS = "^(lost write|undone)|discards writes"

@@ -6,11 +6,9 @@ from collections import Counter
 
 import pytest
 
-from tests.sim.checkers.kept_copies import kept_copies_among
 from tests.sim.costs.meter import WAITS
 from tests.sim.harness.bugs import bugs_of
 from tests.sim.harness.runs import Settings, is_found
-from tests.sim.planned.absences import EXCUSED
 from tests.sim.planned.coverage import PAIRS, SEEDS_FOR_ALL_PAIRS, report_coverage
 from tests.sim.planned.ending import Ending
 from tests.sim.planned.stalls import StalledTrial
@@ -60,42 +58,6 @@ def test_the_operator_moves_the_stopped_replica_of_a_primary_that_an_interrupted
     assert any(f"{trial.stranded}: CLUSTER REPLICATE" in line for line in trial.cluster.log)
 
 
-class EmptiedShard(Trial):
-    """A shard gives away all its slots, while one of its replicas runs or is stopped."""
-
-    def __init__(self, seed, *, stops_replica):
-        super().__init__(seed)
-        self._stops_replica = stops_replica
-
-    def _run_episodes(self):
-        cluster = self.cluster
-        primaries = sorted(cluster.primaries, key=lambda node: node.view.myself.slot_count)
-        source = next(node for node in primaries if cluster.replicas_of(node))
-        target = next(node for node in reversed(primaries) if node is not source)
-        self.replica = cluster.replicas_of(source)[0]
-        for node in cluster.shard_of(source):
-            self._terminal.scripts.send(node, "CONFIG", "SET", "cluster-allow-replica-migration", "yes")
-        self._workload.burst(cluster.busy_slots_of(source), 6)
-        yield 1000
-        if self._stops_replica:
-            self._operator.stop_replica([self.replica])
-            yield 3 * cluster.options.node_timeout_ms
-        ranges = ",".join(map(str, source.view.myself.slots()))
-        self._terminal.shoal(target, "reshard", "--to", target.id, "--ranges", ranges, "--yes")
-        while self._terminal.is_busy:
-            yield 1000
-        yield from self._end()
-
-
-@pytest.mark.parametrize("stops_replica", [False, True])
-def test_only_a_replica_that_has_missed_the_move_of_its_last_slots_keeps_a_copy(stops_replica):
-    trial = EmptiedShard(873406204, stops_replica=stops_replica)
-    trial.run()
-    keepers = [node for node in trial.cluster.nodes if kept_copies_among(node.storage.files)]
-    assert keepers == [trial.replica] * stops_replica
-    assert trial.cluster.counts[EXCUSED] == len(keepers)
-
-
 def test_the_operator_does_not_finish_while_a_durable_shard_has_no_replica():
     trial = Trial(0, is_durable=True)
     cluster = trial.cluster
@@ -103,7 +65,7 @@ def test_the_operator_does_not_finish_while_a_durable_shard_has_no_replica():
     primary = next(node for node in cluster.primaries if node.view.myself.slot_count)
     cluster.run_until(lambda: not primary.server.gates.durability_problem, "it accepts writes")
     cluster.removed += cluster.replicas_of(primary)
-    ending = Ending(cluster, trial._operator, trial._terminal, trial._workload, trial._absences)
+    ending = Ending(cluster, trial._operator, trial._terminal, trial._workload)
     assert f"{primary} has no replica" in ending._problems()
 
 

@@ -22,7 +22,6 @@ from tests.sim.checkers import Violation
 from tests.sim.costs.meter import CostMeter
 from tests.sim.harness.shortcuts import shortcuts
 from tests.sim.nodes.node import Node
-from tests.sim.planned.absences import Absences
 from tests.sim.planned.cluster import PlannedCluster
 from tests.sim.planned.coverage import PAIRS, Pair, assigned_pairs
 from tests.sim.planned.ending import Ending
@@ -77,7 +76,6 @@ class Trial:
         self._terminal = Terminal(cluster)
         self._operator = Operator(cluster, Random(f"{seed} operator"), self._terminal, self._workload)
         self._liveness = Liveness(cluster, self._workload)
-        self._absences = Absences(cluster)
         self._steps = self._run_episodes()
         self._wait: _Wait | None = None
         self._is_over = False
@@ -196,7 +194,7 @@ class Trial:
 
     def _end(self) -> Steps:
         yield from self._recover()
-        yield from Ending(self.cluster, self._operator, self._terminal, self._workload, self._absences).run()
+        yield from Ending(self.cluster, self._operator, self._terminal, self._workload).run()
 
     def _run_episode(self, pair: Pair) -> Steps:
         nodes = yield from self._aim(*pair, is_delayed=self._rng.random() < 0.4)

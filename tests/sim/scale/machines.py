@@ -52,11 +52,11 @@ class SomeKeys:
     def is_behind(self, replica_id: str, offset: int) -> bool:
         return True
 
-    def marked_slots(self) -> int:
-        return 0
+    def ancestry(self) -> str:
+        return ""
 
-    def slots_with_keys(self, slots: int) -> int:
-        return 0  # it is asked only about the slots of other shards
+    def may_discard(self, drain: object) -> bool:
+        return True
 
     def sizes(self) -> tuple[int, int]:
         return 0, 0

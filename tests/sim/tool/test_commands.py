@@ -10,7 +10,6 @@ from shoal.cli.errors import CliError
 from shoal.cli.migration.key_mover import KeyMover
 from shoal.node.server.state.effects import SendToPeer
 from tests.cli.breakage import Breakage
-from tests.sim.checkers.kept_copies import kept_copies_among
 from tests.sim.migration.move import KEY, Move
 from tests.sim.nodes.cluster import Cluster, tag_of
 from tests.sim.nodes.node import BUS_PORT
@@ -32,9 +31,7 @@ def break_and_fix(seed: int) -> None:
     assert status == 0, report["errors"] + report["warnings"]
     cluster.run(1200)  # every node pings every other, which must not undo the repair
     assert cluster.is_settled()
-    cluster.run_until(lambda: not any(node.view.stray_bits for node in cluster.nodes), "lost slots are empty")
-    files = (kept_copies_among(node.storage.files).values() for node in cluster.nodes)
-    breakage.check_repaired(bytes(file.data) for each in files for file in each)
+    breakage.check_repaired()
 
 
 def test_fix_does_not_give_away_the_slots_of_a_primary_whose_address_is_taken():
@@ -74,7 +71,7 @@ def test_fix_repairs_a_generated_broken_cluster(seed):
 
 def test_a_fix_that_drops_stray_keys_is_found(monkeypatch):
     monkeypatch.setattr(KeyMover, "_migrate", lambda mover, route, keys, replace: ("FLUSHALL",))
-    with pytest.raises(AssertionError, match="values are lost"):
+    with pytest.raises(AssertionError, match="keys are lost"):
         for seed in range(20):
             break_and_fix(seed)
 

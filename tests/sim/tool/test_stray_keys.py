@@ -1,4 +1,4 @@
-"""`shoal fix` after SETSLOT STABLE has left keys on the target of a move."""
+"""`shoal fix` after a slot was reassigned by force, and its former owner kept the keys."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ import io
 
 import pytest
 
+from shoal.cli.errors import CliError
 from tests.sim.migration.move import KEY, Move
 from tests.sim.nodes.tool import run_tool
 
@@ -13,27 +14,32 @@ DISCARD = "fix", "--erase-stray-keys"
 
 
 @pytest.fixture
-def closed() -> Move:
+def reassigned() -> Move:
     move = Move()
-    move.send_keys(KEY)
-    move.ask(move.source, "CLUSTER", "SETSLOT", 0, "STABLE")
+    move.ask_all(move.target, [("CLUSTER", "BUMPEPOCH"), ("CLUSTER", "SETSLOT", 0, "NODE", move.target.id)])
+    move.run_until(lambda: 0 in move.source.view.importing, "the former owner learns of it")
     return move
 
 
-def test_a_repair_moves_them_to_their_owner(closed):
-    status, report = run_tool(closed, "fix")
-    assert (status, report["accepted_losses"]) == (0, [])
-    assert closed.ask(closed.owner_of(0), "GET", KEY) == "value"
+def test_a_repair_brings_them_back_only_with_force(reassigned):
+    assert "--erase-stray-keys" in run_tool(reassigned, "fix", "--dry-run")[1]["errors"][-1]
+    with pytest.raises(CliError, match="brings back stray keys"):
+        run_tool(reassigned, "fix", "--yes")
+    assert reassigned.ask(reassigned.source, "DBSIZE") == 1
+    status, report = run_tool(reassigned, "fix", "--force")
+    (loss,) = report["accepted_losses"]
+    assert status == 0 and "outdated" in loss and KEY in loss
+    assert reassigned.ask(reassigned.owner_of(0), "GET", KEY) == "value"
 
 
-def test_stray_keys_are_discarded_after_a_confirmation(closed, monkeypatch):
-    closed.ask(closed.source, "SET", f"{KEY}:new", "kept")
+def test_stray_keys_are_discarded_after_a_confirmation(reassigned, monkeypatch):
+    reassigned.ask(reassigned.target, "SET", f"{KEY}:new", "kept")
     monkeypatch.setattr("sys.stdin", io.StringIO("no\nyes\n"))
-    assert run_tool(closed, *DISCARD)[0] == 1
-    assert closed.ask(closed.target, "DBSIZE") == 1
-    assert run_tool(closed, *DISCARD)[0] == 0
-    assert closed.ask(closed.target, "DBSIZE") == 0
-    assert closed.ask(closed.source, "MGET", KEY, f"{KEY}:new") == [None, "kept"]
+    assert run_tool(reassigned, *DISCARD)[0] == 1
+    assert reassigned.ask(reassigned.source, "DBSIZE") == 1
+    assert run_tool(reassigned, *DISCARD)[0] == 0
+    assert reassigned.ask(reassigned.source, "DBSIZE") == 0
+    assert reassigned.ask(reassigned.target, "MGET", KEY, f"{KEY}:new") == [None, "kept"]
 
 
 def test_the_keys_of_an_interrupted_move_are_not_stray():

@@ -2,7 +2,6 @@
 
 - `slot_migrations` starts, lists and advances the migrations of a server. Start there.
 - `exporter` and `importer` are the two ends of a transfer, and `completion` finishes what follows it.
-- `key_remover` removes the keys that this node does not serve, for `completion` and `stray_removal`.
 - `journal` writes the durable handoffs and knows when they are confirmed.
 - `slot_snapshot` encodes the keys, and `slot_loader` stores them. `peer_calls` waits for replies.
 - `protocol` has the messages, and `state/leaving_keys.py` holds clients during the handoff.

@@ -16,7 +16,7 @@ from contextlib import closing
 from math import ceil
 
 from shoal.cluster.effects import Level
-from shoal.cluster.slot_owners.handoffs import slots_in_stages
+from shoal.cluster.slot_owners.handoffs import awaits_failed_source, slots_in_stages
 from shoal.cluster.slot_sets import slots_of
 from shoal.cluster.state.handoff_state import Handoff, Stage
 from shoal.cluster.state.node import Node
@@ -122,6 +122,9 @@ class Exporter(Transfer):
 
     def _why_not_ready(self) -> str:
         """Explain what has kept the export from starting."""
+        for handoff in self._view.handoffs.values():
+            if handoff.slots & self.job.slots and awaits_failed_source(self._view, handoff):
+                return f"An earlier migration waits for its source {handoff.peer}. Start or forget it"
         return "A replica is not in sync, or the last migration of the slots has not ended"
 
     def _establish(self, link: PeerLink) -> Steps:

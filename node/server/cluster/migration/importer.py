@@ -95,9 +95,6 @@ class Importer(Transfer):
         yield from self._expect(protocol.SNAPSHOT_EOF)
         self._loader.end_snapshot()
         self._enter(State.CATCHING_UP)
-        # The values are whole now. A snapshot that already has all of them does not say so.
-        self._journal.write(replace(self._handoff, epoch=self._view.current_epoch))
-        self._snapshots.note_import(self.job.slots)
         yield from self._snapshots.save_or_fail()  # only if snapshots are this node's only files
         while self._messages.popleft()[0] != protocol.PAUSED:
             while any(database.indexes.filling for database in self._whole_databases):

@@ -18,6 +18,7 @@ from shoal.cluster.events import (
     ClaimSlots,
     DropHandoff,
     HandoffEvent,
+    HandoffKeysKept,
     HandoffsCopied,
     SaveHandoff,
 )
@@ -89,6 +90,10 @@ class Journal:
     def drop(self, name: str) -> None:
         self._step(DropHandoff(name))
 
+    def end_doubt(self, name: str) -> None:
+        """Replicate a doubted handoff from now on, because its keys are in a kept copy."""
+        self._step(HandoffKeysKept(name))
+
     def may_claim(self, handoff: Handoff) -> bool:
         """Whether this node may take the slots now: as their target, or back from a target that is lost."""
         return self._cluster.machine.may_claim(handoff)
@@ -117,7 +122,7 @@ class Journal:
             self._position = self.request_acks()
 
     def repeat_for_new_replicas(self) -> None:
-        """Send the handoffs again if a replica has connected. Its nodes.conf may have older ones."""
+        """Send the handoffs again if a replica has connected. It may doubt them after a partial resync."""
         stream = self._stream
         text = self._context.published_handoffs
         if text and not stream.is_frozen and any(each not in self._informed for each in stream.attached):
@@ -143,21 +148,21 @@ class Journal:
     def _receive_record(self, argument: bytes) -> None:
         self.copy(argument.removeprefix(GETACK_PREFIX))
 
-    def copy(self, text: bytes) -> None:
-        """On a replica, adopt the primary's handoffs."""
+    def copy(self, text: bytes, doubted: frozenset[str] = frozenset()) -> None:
+        """On a replica, adopt the primary's handoffs. That ends our doubts, except about those `doubted`."""
         try:
             handoffs = parse_handoffs(text.decode("latin-1"))
         except ValueError as problem:
             self._context.log(Level.WARNING, f"Ignoring the primary's slot migrations: {problem}")
             return
         self._context.published_handoffs = text
-        if self.view.myself.is_replica and not self.is_published:
+        if self.view.myself.is_replica and (not self.is_published or self.view.doubted_handoffs != doubted):
             if self.handoffs.keys() - {handoff.name for handoff in handoffs}:
                 self.on_primary_finished()
                 if self._aof.is_whole:  # or a power failure would bring the deleted copy back
                     self._context.effects.append(FsyncAofInBackground())
             self._append_to_aof(text)
-            self._cluster.step(HandoffsCopied(handoffs))
+            self._cluster.step(HandoffsCopied(handoffs, doubted))
             self._cluster.update_gates()
 
     def drop_finished(self) -> bool:
@@ -193,7 +198,7 @@ class Journal:
 
     @property
     def _text(self) -> bytes:
-        return format_handoffs(self.handoffs.values()).encode() if self.handoffs else b""
+        return format_handoffs(self.view.replicated_handoffs).encode() if self.handoffs else b""
 
     # --- confirming --------------------------------------------------------------------------------
 

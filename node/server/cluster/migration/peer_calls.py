@@ -5,20 +5,13 @@ Those that wait are generators, which yield the most milliseconds until their ne
 
 from __future__ import annotations
 
-import re
-from collections.abc import Callable, Generator, Iterable
+from collections.abc import Callable, Generator
 
-from shoal.cluster.slot_sets import ranges_to_bits
-from shoal.node.dataset.keyspace import Keyspace
-from shoal.node.resp.writer import encode_command
 from shoal.node.server.cluster.migration.job import WAIT, MigrationError, Steps
 from shoal.node.server.cluster.peer_links import PeerLink, reply_timeout_ms
 from shoal.node.server.state.link_login import DENIALS
 from shoal.support.error_codes import ErrorCode, split_code
 from shoal.support.error_texts import code_of_migration_failure
-
-_FIELDS_BEFORE_SLOTS = 8
-_match_range = re.compile(rb"(\d{1,5})(?:-(\d{1,5}))?").fullmatch
 
 
 def check(link: PeerLink) -> None:
@@ -42,32 +35,6 @@ def call(link: PeerLink, command: bytes) -> Generator[int, None, object]:
     link.send(command)
     yield from _wait(link, lambda: link.input)
     return link.input.popleft()
-
-
-def read_nodes(link: PeerLink) -> Generator[int, None, dict[str, list[bytes]]]:
-    """Return the slots in a primary's CLUSTER NODES, by node ID. It is empty if the peer is no primary."""
-    text = yield from call(link, encode_command((b"CLUSTER", b"NODES")))
-    if str(text).startswith(DENIALS):
-        raise MigrationError(f"{link.peer.id} refuses CLUSTER NODES: {text}", ErrorCode.DENIED)
-    rows = map(bytes.split, text.splitlines() if isinstance(text, bytes) else ())
-    lines = {words[0].decode("latin-1"): words for words in rows if len(words) >= _FIELDS_BEFORE_SLOTS}
-    own = lines.get(link.peer.id)
-    if own is None or not own[2].startswith(b"myself,master"):
-        return {}
-    return {node_id: words[_FIELDS_BEFORE_SLOTS:] for node_id, words in lines.items()}
-
-
-def owned_in(words: Iterable[bytes]) -> int:
-    """Return the slot set that a node owns, from its words in `read_nodes`."""
-    ranges = [(int(match[1]), int(match[2] or match[1])) for match in filter(None, map(_match_range, words))]
-    return ranges_to_bits((first, last) for first, last in ranges if first <= last)
-
-
-def pause(keyspace: Keyspace, duration_ms: int) -> Steps:
-    """Let this much time pass, however often the task is woken."""
-    due_ms = keyspace.steady_ms + duration_ms
-    while keyspace.steady_ms < due_ms:
-        yield WAIT
 
 
 def refusal(context: str, message: str) -> MigrationError:

@@ -35,10 +35,8 @@ from shoal.node.server.cluster.migration.exporter import Exporter
 from shoal.node.server.cluster.migration.importer import Importer
 from shoal.node.server.cluster.migration.job import WAIT, Job, MigrationError, State, Steps
 from shoal.node.server.cluster.migration.journal import Journal
-from shoal.node.server.cluster.migration.key_remover import KeyRemover
 from shoal.node.server.cluster.migration.slot_loader import SlotLoader, slot_of_write
 from shoal.node.server.cluster.migration.snapshots import Snapshots
-from shoal.node.server.cluster.migration.stray_removal import StrayRemoval
 from shoal.node.server.cluster.migration.transfer import Transfer
 from shoal.node.server.cluster.peer_links import PeerLinks, reply_timeout_ms
 from shoal.node.server.jobs.eviction import Eviction
@@ -97,9 +95,9 @@ class SlotMigrations:
         self.links = PeerLinks(context)
         self.aborted_moves = AbortedMoves(context, cluster, self.links, self._blocked, propagation.stream)
         """The moves by key that SETSLOT NODE has aborted."""
-        remover = KeyRemover(context, propagation, last_copy)
-        self._completion = Completion(context, journal, self._snapshots, self.links, pop_log, remover)
-        self._strays = StrayRemoval(context, cluster, journal, self._snapshots, self.links, remover)
+        self._completion = Completion(
+            context, journal, self._snapshots, self.links, propagation, pop_log, last_copy
+        )
         self._new_loader = partial(SlotLoader, context, table, replay, propagation, doubt_log)
         self.jobs: dict[str, Job] = {}
         """By name, oldest first."""
@@ -116,17 +114,14 @@ class SlotMigrations:
         self.wake()
 
     def _discard_unsaved_imports(self) -> None:
-        """After a crash without an AOF, discard the imports that were granted but not yet claimed.
+        """At startup without an AOF, discard the imports that were granted but not yet claimed.
 
-        Only an AOF or a final snapshot is sure to have their keys.
-        A primary that starts empty may have lost its AOF.
-        A successor may have finished the import meanwhile, so the source need not have the keys.
+        Only an AOF is sure to have their keys. A primary that starts empty may have lost its AOF.
         """
-        has_aof = self._context.config.appendonly and len(self._context.keyspace)
-        if not has_aof and self._view.clean_stop is None:
+        if not self._context.config.appendonly or not len(self._context.keyspace):
             for handoff in list(self.journal.handoffs.values()):
                 if handoff.stage is Stage.ACCEPTED and handoff.slots & paused_slots(self._view):
-                    self.journal.write(replace(handoff.without_peer(), stage=Stage.DISCARDING))
+                    self.journal.write(replace(handoff, stage=Stage.DISCARDING))
 
     # --- starting and stopping ---------------------------------------------------------------------
 
@@ -247,8 +242,7 @@ class SlotMigrations:
 
     @property
     def has_work(self) -> bool:
-        is_migrating = self.running or self._view.handoffs or not self.journal.is_published
-        return bool(is_migrating) or self._strays.has_work
+        return bool(self.running or self._view.handoffs or not self.journal.is_published)
 
     def wake(self) -> None:
         """Request a call of `advance`, because something has happened that a migration may wait for."""
@@ -260,7 +254,6 @@ class SlotMigrations:
         delays = []
         self._track_pauses()
         if not self._is_primary:
-            self._strays.stop()
             for job in list(self.running):
                 job.may_retry = False
                 self._finish(job, _FAILED_OVER, ErrorCode.INTERRUPTED)
@@ -272,8 +265,6 @@ class SlotMigrations:
             for job in [job for job in self.running if self._has_lost_slots(job)]:
                 self._finish(job, _REASSIGNED)  # a durable node whose replicas have left stays suspended
             delays.append(WAIT)
-            if not self._is_paused and not (self._view.myself.slot_count or self._view.importing):
-                delays += self._advance_strays()  # such a node has no write to protect
         else:
             self.journal.publish()
             self.journal.repeat_for_new_replicas()
@@ -284,15 +275,10 @@ class SlotMigrations:
                     self._finish(job, _REASSIGNED)
                 else:
                     delays.append(delay_ms)
-            delays += self._advance_strays()
         self._track_pauses()
         # If that lasts too long, the health check hands over to a replica, which may reach the target.
         self._context.gates.has_unanswered_grant = any(map(self._awaits_working_target, self.running))
         return min(delays, default=None)
-
-    def _advance_strays(self) -> list[int]:
-        delay_ms = self._strays.advance()
-        return [] if delay_ms is None else [delay_ms]
 
     def _awaits_working_target(self, job: Job) -> bool:
         """Whether an export's slots are paused for the answer of a target that the cluster still reaches.
@@ -320,13 +306,13 @@ class SlotMigrations:
         The causes are a pause of clients, a busy script, loading, and a primary whose data may be outdated:
         either durable mode says so, or it has restarted and acts as failed until it is replaced.
         """
-        return self._is_paused or bool(self._context.gates.durability_problem)
-
-    @property
-    def _is_paused(self) -> bool:
         gates = self._context.gates
         return bool(
-            gates.pause.until_ms or gates.is_script_suspended or gates.loading or self._view.feigns_failure
+            gates.pause.until_ms
+            or gates.is_script_suspended
+            or gates.loading
+            or gates.durability_problem
+            or self._view.feigns_failure
         )
 
     @property

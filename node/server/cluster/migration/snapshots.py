@@ -49,7 +49,7 @@ class Snapshots:
 
     def save_or_fail(self) -> Steps:
         """Wait until a snapshot has all changes so far. Raises MigrationError if a save fails."""
-        for delay_ms in self.wait():
+        for delay_ms in self._save():
             if not self._context.gates.last_save_ok:
                 raise MigrationError("The target cannot write to its disk")
             yield delay_ms
@@ -59,14 +59,14 @@ class Snapshots:
 
         This is for the end of a migration, when it is too late to abort.
         """
-        for delay_ms in self.wait():
+        for delay_ms in self._save():
             if not self._context.gates.last_save_ok and not job.disk_obstacle:
                 job.disk_obstacle = CANNOT_SAVE
                 self._context.log(Level.WARNING, f"{job}: {CANNOT_SAVE}")
             yield delay_ms
         job.disk_obstacle = ""
 
-    def wait(self) -> Steps:
+    def _save(self) -> Steps:
         """Request snapshots until one has all changes so far.
 
         A save that is running may have begun too early. The next one is requested when it has ended.

@@ -193,8 +193,6 @@ def _transient_obstacle(session: ServerSession, source: Node, slots: int) -> str
         return "does not agree about current slot ownership"
     if slots & slots_in_stages(view, *Stage):
         return "has another migration of these slots"
-    if slots & view.stray_bits:
-        return "is still moving its old keys of these slots to a kept copy"
     if len(view.myself.replicas) < session.server.config.cluster_durable_replicas:
         return "has fewer replicas than cluster-durable-replicas"
     context = session.server.context

@@ -4,7 +4,7 @@ How it arises: the stream has the keys of an import long before the shard owns t
 What goes wrong without the rule: a replica that takes over keeps half of an import. If the slots come later,
 keys that were deleted meanwhile exist again.
 The rule: each record becomes a `Handoff`, in which Shoal saves the stage of its own migrations. That hides
-the keys, and a promoted replica moves them to a kept copy.
+the keys, and a promoted replica deletes them.
 """
 
 from __future__ import annotations
@@ -71,4 +71,6 @@ def _adopt(server: Server, handoffs: Sequence[Handoff]) -> None:
     if server.slot_migrations is None:
         server.replication.loaded_imports = kept
     else:
-        server.slot_migrations.journal.copy(format_handoffs(kept).encode())
+        journal = server.slot_migrations.journal
+        # Such a primary tells of one migration at a time, so the others may still be outdated.
+        journal.copy(format_handoffs(kept).encode(), journal.view.doubted_handoffs)

@@ -13,7 +13,6 @@ from collections.abc import Iterator, Sequence
 
 from shoal.cluster.slot_owners.handoffs import hidden_slots
 from shoal.cluster.slot_sets import ranges_of, ranges_to_bits, slots_of
-from shoal.cluster.state.view import ClusterView
 from shoal.node.commands.counts import parse_slot
 from shoal.node.dataset.algorithms.numbers import require_integer
 from shoal.node.resp.replies import NO_REPLY, OK, CommandError, Reply
@@ -33,7 +32,7 @@ def cluster_flushslot(session: ServerSession, number: bytes, *options: bytes) ->
 
     A database with a home slot stays. Its users chose no slot, so it must not go with the keys of a hash tag.
     """
-    hidden = 0 if session.is_replay else _copied_slots(cluster_of(session).view)
+    hidden = 0 if session.is_replay else hidden_slots(cluster_of(session).view)
     slot = parse_slot(number)
     if [option.upper() for option in options] not in ([], [b"ASYNC"], [b"SYNC"]):
         raise CommandError("ERR syntax error")
@@ -54,7 +53,7 @@ def trimslots(session: ServerSession, *args: bytes) -> Reply:
     slots = _parse_slot_set(*args)
     if view is not None:
         _refuse_any(slots & view.myself.shard_primary.slot_bits, "ERR the slot {} is served by this node")
-        _refuse_any(slots & (view.importing_bits | _copied_slots(view)), _IS_MOVING)
+        _refuse_any(slots & (view.importing_bits | hidden_slots(view)), _IS_MOVING)
     session.propagated = []
     ends_ns = session.clock_ns() + SLICE_NS
     for _ in _trim(session, slots):
@@ -66,11 +65,6 @@ def trimslots(session: ServerSession, *args: bytes) -> Reply:
     if session.is_replay:
         foreign_migrations.forget_trimmed(session.server)
     return OK
-
-
-def _copied_slots(view: ClusterView) -> int:
-    """Return the slots whose keys are the copy of a migration. An operator may delete stray keys."""
-    return hidden_slots(view) & ~view.stray_bits
 
 
 def _parse_slot_set(keyword: bytes, count: bytes, *bounds: bytes) -> int:

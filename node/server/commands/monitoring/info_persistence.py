@@ -4,16 +4,12 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from shoal.cluster.slot_sets import ranges_of
 from shoal.node.server.persistence.aof_state import AofMode, AofState
 from shoal.node.server.persistence.rdb_state import Loading
-from shoal.node.server.replication.last_copy import KeptFile
 from shoal.node.server.state.arbiter import SAVES, Arbiter, DatasetJob
 
 if TYPE_CHECKING:
     from shoal.node.server.server import Server
-
-_RANGES_SHOWN = 8
 
 
 def persistence_section(server: Server) -> str:
@@ -49,17 +45,6 @@ def _kept_copies(server: Server) -> str:
     return (
         f"rdb_kept_copies:{len(last_copy.files)}\r\n"
         f"rdb_last_kept_copy_status:{'err' if last_copy.failures else 'ok'}\r\n"
-    ) + "".join(map(_describe_kept, last_copy.files))
-
-
-def _describe_kept(file: KeptFile) -> str:
-    """One line for a kept copy, with the first ranges of its slots. The path comes last, as it is."""
-    ranges = ";".join(f"{first}-{last}" for first, last in ranges_of(file.slots)[:_RANGES_SHOWN])
-    cause = "" if file.cause is None else file.cause.value
-    path = " ".join(file.path.splitlines())
-    return (
-        f"rdb_kept_copy_{path.rpartition('-')[2]}:time={file.unix_seconds},cause={cause},"
-        f"slots={file.slots.bit_count()},ranges={ranges},path={path}\r\n"
     )
 
 

@@ -6,14 +6,11 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from shoal.cluster.slot_sets import ALL_SLOTS
 from shoal.node import builtin_commands
 from shoal.node.persistence.dump_payload import dump
-from shoal.node.persistence.unserved_slots import pending_slots
 from shoal.node.resp.writer import encode_command
 from shoal.node.server.commands.monitoring.info_sections import info_text
 from shoal.node.server.state.effects import ClosePrimaryLink, CloseSession
-from shoal.type_kit.nodes import Node
 from tests.unit.server.client import Client, fields
 from tests.unit.server.replication.pair import Pair, contents, linked_pair, make_server
 
@@ -399,14 +396,3 @@ def test_monitor_on_a_replica_shows_all_that_the_primary_sends() -> None:
     pair.to_replica.append(b"".join(encode_command(line.encode().split()) for line in lines))
     pair.deliver()
     assert [line.partition("] ")[2].replace('"', "") for line in watcher.received()] == lines
-
-
-def test_a_promoted_server_without_a_cluster_drops_the_marks_of_its_primary():
-    primary, replica = Node(1), Node(2)
-    catch_up = replica.follow(primary)
-    catch_up()
-    primary.server.marks.mark(ALL_SLOTS)
-    catch_up()
-    assert pending_slots(replica.server.context.records.snapshot_fields())
-    replica("REPLICAOF", "NO", "ONE")
-    assert not pending_slots(replica.server.context.records.snapshot_fields())

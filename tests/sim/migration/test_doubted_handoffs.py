@@ -1,4 +1,4 @@
-"""A second failure soon after a takeover must not delete the keys that the first successor had to keep."""
+"""A second failure soon after a takeover must not delete the keys that the first one has spared."""
 
 from __future__ import annotations
 
@@ -6,12 +6,11 @@ import errno
 
 import pytest
 
-from shoal.cluster.state.handoff_state import Stage
-from shoal.node.persistence.unserved_slots import find_unserved
+from shoal.cluster.state.handoff_state import HANDOFFS_FIELD, WITHHELD_HANDOFFS_FIELD, Stage, parse_handoffs
 from shoal.node.server.replication.auxiliary_fields import snapshot_fields
 from tests.sim.failover.restarts import kept_key_counts
 from tests.sim.migration.missed_imports import (
-    assert_saves_key,
+    assert_keeps_key,
     fill_the_places_for_copies,
     force_slots_on,
     let_migration_end,
@@ -29,6 +28,12 @@ def take_over_with_a_slow_copy(move: Move, replica: Node) -> None:
     move.run_until(lambda: replica.server.replication.last_copy.is_saving, "it writes the copy")
 
 
+def assert_saves_key(move: Move, node: Node) -> None:
+    move.run_until(lambda: not stages(node), "the handoff ends")
+    assert kept_key_counts(node) == [1]
+    assert not len(node.server.keyspace)
+
+
 @with_and_without_aof
 def test_a_restart_during_the_copy_begins_it_again(appendonly):
     move, replica = lose_both_primaries_behind_a_partition(appendonly=appendonly)
@@ -38,14 +43,15 @@ def test_a_restart_during_the_copy_begins_it_again(appendonly):
     assert_saves_key(move, replica)
 
 
-def test_a_snapshot_during_the_copy_marks_the_slots_as_not_served():
+def test_a_snapshot_during_the_copy_names_the_handoff_for_a_restore_only():
     move, replica = lose_both_primaries_behind_a_partition()
     take_over_with_a_slow_copy(move, replica)
     fields = snapshot_fields(replica.server.context, replica.server.replication.stream)
-    assert find_unserved(fields) == (2**10 - 1, 2**10 - 1)
+    assert HANDOFFS_FIELD not in fields
+    assert parse_handoffs(fields[WITHHELD_HANDOFFS_FIELD].decode()) == tuple(replica.view.handoffs.values())
 
 
-def test_a_restart_saves_the_keys_if_nothing_was_saved_after_the_promotion():
+def test_a_restart_leaves_stray_keys_if_nothing_was_saved_after_the_promotion():
     move, replica = lose_both_primaries_behind_a_partition(replica_kept_copies=1)
     fill_the_places_for_copies(replica)
 
@@ -59,18 +65,16 @@ def test_a_restart_saves_the_keys_if_nothing_was_saved_after_the_promotion():
     replica.before_step = lambda node, step: None
     move.crash_and_restart(replica)
     move.run(3000)
-    assert len(replica.server.keyspace) == 1
-    del replica.storage.files["dump.rdb.kept-1"]
-    assert_saves_key(move, replica)
+    assert_keeps_key(move, replica)
 
 
-def test_a_failover_during_the_copy_begins_it_again():
+def test_a_failover_during_the_copy_leaves_stray_keys():
     move, replica = lose_both_primaries_behind_a_partition(replicas=2)
     sibling = move.shards[1][2]
     take_over_with_a_slow_copy(move, replica)
     move.run(3000)
     move.ask(sibling, "CLUSTER", "FAILOVER", "TAKEOVER")  # in sync, so it has no doubt of its own
-    assert_saves_key(move, sibling)
+    assert_keeps_key(move, sibling)
 
 
 @pytest.mark.parametrize("restarts", [False, True], ids=["running", "restarted"])
@@ -98,7 +102,7 @@ def test_the_replicas_delete_the_keys_too_once_the_copy_is_complete():
     sibling = move.shards[1][2]
     take_over_with_a_slow_copy(move, replica)
     move.run(3000)
-    assert len(sibling.server.keyspace) == 1
+    assert move.ask(sibling, "CLUSTER", "GETKEYSINSLOT", 0, 10) == [KEY]
     move.network.heal()
     replica.server.config.rdb_key_save_delay = 0
     assert_saves_key(move, replica)
@@ -141,14 +145,12 @@ def test_a_restart_from_a_snapshot_saves_an_accepted_import_that_a_takeover_coul
     move, replica = miss_the_claim(appendonly=False)
     move.source.kill()
     replica.start()
-    move.run(200)
     move.ask(replica, "CLUSTER", "FAILOVER", "TAKEOVER")
     if forgets:
         move.ask(replica, "CLUSTER", "FORGET", move.target.id)
     move.run(500)
     assert stages(replica) == [Stage.ACCEPTED]
     move.crash_and_restart(replica)
-    move.run(200)
     assert_saves_key(move, replica)
 
 
@@ -182,7 +184,7 @@ def test_a_returning_target_saves_an_import_that_its_forgotten_successor_has_fin
     assert_saves_key(move, move.target)
 
 
-def test_a_lone_target_that_crashes_after_the_grant_leaves_the_slots_to_the_source():
+def test_a_lone_target_that_crashes_after_the_grant_saves_no_copy():
     move = Move(appendonly=False, save=((3600, 1),))
     target = move.target
     kill_target_before_its_claim(move)
@@ -191,7 +193,7 @@ def test_a_lone_target_that_crashes_after_the_grant_leaves_the_slots_to_the_sour
     move.finish()
     assert move.owner_of(0) is move.source
     assert not len(target.server.keyspace)
-    assert move.ask(move.source, "GET", KEY) == "value"
+    assert kept_key_counts(target) == []
 
 
 @with_and_without_aof
