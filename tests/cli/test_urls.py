@@ -182,7 +182,7 @@ FOR_ALL_DATABASES = {
     **dict.fromkeys(
         ("down", "status", "logs", "scale", "check", "info", "dashboard", "top", "events"), "URL"
     ),
-    **dict.fromkeys(("create", "reshard", "rebalance", "fix"), "URL"),
+    **dict.fromkeys(("create", "reshard", "rebalance", "moves", "fix"), "URL"),
     "add-node": "1 URL",
     "del-node": "URL 1",
     "failover": "URL 1",

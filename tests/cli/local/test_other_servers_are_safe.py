@@ -35,6 +35,7 @@ ON_THE_RUNNING_ONE = (
     "reshard --ranges 0-9 --to 7102 --yes",
     "del-node 7102 --yes",
     "rebalance",
+    "moves --cancel",
     "fix --yes",
     "scale --primaries 1 --yes",
     "pause 7100",
